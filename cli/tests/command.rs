@@ -292,7 +292,8 @@ fn the_request_to_the_node_agent_ignores_http_proxy() {
         listener.set_nonblocking(true).unwrap();
         !listener.accept().is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
     };
-    let (deadline, mut called) = (Instant::now() + Duration::from_secs(30), None);
+    let deadline = Instant::now() + Duration::from_secs(30);
+    let mut called = None;
     while called.is_none() && Instant::now() < deadline {
         let mut listeners = [("agent", &agent), ("proxy", &proxy)].into_iter();
         called = listeners.find(|(_, listener)| was_called(listener)).map(|(name, _)| name);

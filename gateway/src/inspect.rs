@@ -190,7 +190,8 @@ fn check_registry(dir: &Path, node: Option<NodeId>) -> Vec<CheckResult> {
 
 /// Describes a fault with the message that the gateway would exit with.
 fn fault_check(name: &str, report: &DatabaseReport, fault: &StoreError) -> CheckResult {
-    let (message, remedy) = (fault.to_string(), fault.advice());
+    let message = fault.to_string();
+    let remedy = fault.advice();
     // Strips the remedy from the end of the message. Some messages have it in the middle instead.
     let cause = message
         .strip_suffix(remedy)

@@ -82,7 +82,9 @@ pub fn run(config: GatewayConfig) -> Result<(), GatewayError> {
 impl Gateway {
     /// Starts a gateway on the current runtime.
     pub async fn start(config: GatewayConfig) -> Result<Self, GatewayError> {
-        let (tasks, metrics, readiness) = (Tasks::new(), Metrics::new(), Readiness::new());
+        let tasks = Tasks::new();
+        let metrics = Metrics::new();
+        let readiness = Readiness::new();
         let booting = readiness.block("start");
         let forwarder = BoundForwarder::bind(&ForwarderConfig {
             listen: config.listen.clone(),
@@ -314,7 +316,8 @@ async fn init_cluster(
 /// Starts the tasks that keep the CA and the seal key current. A replica that is catching up may
 /// have an expired CA, or need a newer seal key, so this waits until it can sign.
 async fn start_signing(state: &GatewayState, peers: &ClusterPeers) {
-    let (replica, stop) = (&state.replica, state.tasks.token());
+    let replica = &state.replica;
+    let stop = state.tasks.token();
     let renewal = Box::pin(ca_renewal::run(replica.clone()));
     let rotation = Box::pin(seal_rotation::run(replica.clone(), peers.clone()));
     state.tasks.spawn("CA files and seal key", async move {
@@ -332,7 +335,8 @@ async fn start_signing(state: &GatewayState, peers: &ClusterPeers) {
 async fn wait_for_registry(replica: &ClusterReplica, tasks: &Tasks) -> Result<(), GatewayError> {
     let mut watch = replica.registry.watch();
     let filled = watch.wait_for(|catalog| catalog.cluster().is_some());
-    let (stop, mut mismatch) = (tasks.token(), replica.registry.disk_mismatch());
+    let stop = tasks.token();
+    let mut mismatch = replica.registry.disk_mismatch();
     tokio::select! {
         lost = mismatch.wait_for(Option::is_some) => {
             let cause = lost.ok().and_then(|cause| cause.clone()).unwrap_or_default();
@@ -353,7 +357,8 @@ async fn wait_for_registry(replica: &ClusterReplica, tasks: &Tasks) -> Result<()
 /// Updates this gateway's addresses in the registry when they differ. A forwarder asks a gateway to
 /// do it.
 async fn publish_facts(state: GatewayState, peers: ClusterPeers) {
-    let (stop, mut changes) = (state.tasks.token(), state.replica.node.watch_facts());
+    let stop = state.tasks.token();
+    let mut changes = state.replica.node.watch_facts();
     let mut warned = false;
     loop {
         changes.mark_unchanged();

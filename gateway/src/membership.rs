@@ -21,7 +21,8 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Maintains membership until shutdown. Fails if this gateway was removed.
 pub(crate) async fn run(state: GatewayState) -> Result<(), CommandRefusal> {
-    let (mut watch, stop) = (state.replica.registry.watch(), state.tasks.token());
+    let mut watch = state.replica.registry.watch();
+    let stop = state.tasks.token();
     watch.mark_changed();
     let mut draining = false;
     loop {
@@ -30,7 +31,8 @@ pub(crate) async fn run(state: GatewayState) -> Result<(), CommandRefusal> {
             changed = watch.changed() => if changed.is_err() { return Ok(()) },
             () = stop.cancelled() => return Ok(()),
         }
-        let (catalog, node) = (state.replica.catalog(), state.replica.node.id());
+        let catalog = state.replica.catalog();
+        let node = state.replica.node.id();
         if catalog.removed_at(node).is_some() {
             transfer_leadership(&state.replica).await;
             return Err(CommandRefusal::GatewayRemoved { node });

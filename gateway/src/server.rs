@@ -89,12 +89,15 @@ pub(crate) fn admit(
 
 /// Accepts connections until the endpoint is closed.
 pub(crate) async fn run(state: GatewayState, peers: ClusterPeers) {
-    let (stop, mut admission) = (state.tasks.token(), HandshakeAdmission::new(&state));
+    let stop = state.tasks.token();
+    let mut admission = HandshakeAdmission::new(&state);
     while let Some(Some((incoming, slot))) = stop.run_until_cancelled(admission.next()).await {
         // Futures are boxed here and in `dispatch`, so that each of thousands of tasks only holds
         // the one that it is running.
         let handshake = Box::pin(handshake(state.clone(), incoming, slot));
-        let (tasks, state, peers) = (&state.tasks, state.clone(), peers.clone());
+        let tasks = &state.tasks;
+        let state = state.clone();
+        let peers = peers.clone();
         tasks.spawn("control connection", async move {
             let Some(connection) = handshake.await else { return };
             if let Err((code, message)) = dispatch(&state, &peers, &connection).await {

@@ -17,7 +17,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Renews until shutdown.
 pub(crate) async fn run(state: GatewayState, peers: ClusterPeers) {
-    let (mut registry, stop) = (state.replica.registry.watch(), state.tasks.token());
+    let mut registry = state.replica.registry.watch();
+    let stop = state.tasks.token();
     let mut clock = ClockWatch::start();
     loop {
         // Read before checking the root, so that no change is missed.
@@ -46,7 +47,8 @@ pub(crate) async fn run(state: GatewayState, peers: ClusterPeers) {
 
 /// Zero if the SVID is due, from an old root, or not valid yet because the clock was set back.
 fn time_until_due(replica: &ClusterReplica) -> Duration {
-    let (svid, now) = (replica.node.svid().current(), SystemTime::now());
+    let svid = replica.node.svid().current();
+    let now = SystemTime::now();
     let has_old_root =
         renewal_root(&replica.catalog(), root_id(&replica.node.own_root())).is_some();
     if has_old_root || now + MAX_CLOCK_SKEW < svid.not_before() {

@@ -56,7 +56,8 @@ mod tests {
             min in 0u64..100_000, max in 0u64..10_000_000,
             random in proptest::collection::vec(any::<f64>(), 1..80)
         ) {
-            let (min, max) = (Duration::from_millis(min), Duration::from_millis(max));
+            let min = Duration::from_millis(min);
+            let max = Duration::from_millis(max);
             let mut backoff = Backoff::new(min, max);
             for random in random {
                 let delay = backoff.next_delay(random);

@@ -38,7 +38,8 @@ pub fn is_recent(time: SystemTime, max_age: Duration) -> bool {
 /// tasks then wake up together, and a wake-up costs more than most of their work.
 pub async fn next_tick(period: Duration) {
     static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
-    let (origin, now) = (*ORIGIN, tokio::time::Instant::now());
+    let origin = *ORIGIN;
+    let now = tokio::time::Instant::now();
     let elapsed = now.into_std().saturating_duration_since(origin);
     let past = elapsed.as_nanos().checked_rem(period.as_nanos()).unwrap_or(0);
     let past = Duration::from_nanos(u64::try_from(past).unwrap_or(0));
@@ -100,7 +101,9 @@ mod tests {
 
     #[test]
     fn seconds_and_milliseconds_agree() {
-        let (before, ms, after) = (unix_now(), unix_now_ms(), unix_now());
+        let before = unix_now();
+        let ms = unix_now_ms();
+        let after = unix_now();
         assert!((before..=after).contains(&(ms / 1000)));
         assert!(before > 1_700_000_000);
     }

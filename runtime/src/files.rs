@@ -114,7 +114,8 @@ pub fn reject_symlink(path: impl AsRef<Path>) -> Result<(), DiskError> {
 /// # Errors
 /// The directory has another owner or cannot be inspected.
 pub fn check_owner(path: impl AsRef<Path>) -> Result<(), DiskError> {
-    let (path, own) = (path.as_ref(), rustix::process::geteuid().as_raw());
+    let path = path.as_ref();
+    let own = rustix::process::geteuid().as_raw();
     let owner =
         std::fs::metadata(path).map_err(|source| DiskError::new("read", path, source))?.uid();
     if owner == own || owner == 0 {
@@ -186,7 +187,8 @@ mod tests {
     #[test]
     fn a_symlink_is_refused_whatever_its_target() {
         let dir = tempfile::tempdir().unwrap();
-        let (file, link) = (dir.path().join("file"), dir.path().join("link"));
+        let file = dir.path().join("file");
+        let link = dir.path().join("link");
         reject_symlink(&file).unwrap();
         std::os::unix::fs::symlink(&file, &link).unwrap();
         for _ in 0..2 {

@@ -121,7 +121,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_router_is_served_over_tls_until_cancelled() {
-        let ((server, client), (listener, addr)) = (configs(), listener());
+        let (server, client) = configs();
+        let (listener, addr) = listener();
         let token = CancellationToken::new();
         let serving = tokio::spawn(serve(listener, server, token.clone()));
         let answer = tokio::task::spawn_blocking(move || get_over_tls(addr, client)).await.unwrap();
@@ -135,7 +136,8 @@ mod tests {
     #[tokio::test]
     async fn idle_connections_do_not_block_new_requests() {
         crate::limits::raise_nofile().unwrap();
-        let ((server, client), (listener, addr)) = (configs(), listener());
+        let (server, client) = configs();
+        let (listener, addr) = listener();
         let serving = tokio::spawn(serve(listener, server, CancellationToken::new()));
         let answers = tokio::task::spawn_blocking(move || {
             let held: Vec<TcpStream> =

@@ -120,7 +120,8 @@ mod tests {
     #[test]
     fn registered_metrics_carry_the_prefix() {
         let metrics = Metrics::new();
-        let (packets, up) = (Counter::<u64>::default(), Gauge::<i64>::default());
+        let packets = Counter::<u64>::default();
+        let up = Gauge::<i64>::default();
         metrics.sub("forwarder", |r| r.register("packets", "Packets forwarded", packets.clone()));
         metrics.registry(|r| r.register("up", "Always 1", up.clone()));
         packets.inc_by(3);

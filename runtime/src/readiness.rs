@@ -116,8 +116,8 @@ mod tests {
     async fn it_is_ready_once_every_guard_is_dropped() {
         let readiness = Readiness::new();
         assert!(readiness.is_ready());
-        let (tables, probes) =
-            (readiness.block("tables"), readiness.block("first round of probes"));
+        let tables = readiness.block("tables");
+        let probes = readiness.block("first round of probes");
         assert_eq!(readiness.pending(), ["tables", "first round of probes"]);
         let waiting = tokio::spawn(readiness.wait());
         drop(tables);

@@ -229,8 +229,9 @@ impl Tasks {
     {
         let name = name.into();
         let shared: Arc<str> = name.as_str().into();
-        let (tasks, alive, token) =
-            (self.clone(), TaskRegistration::new(&self.group, &shared), self.token());
+        let tasks = self.clone();
+        let alive = TaskRegistration::new(&self.group, &shared);
+        let token = self.token();
         std::thread::Builder::new().name(name).spawn(move || {
             let end = catch_unwind(AssertUnwindSafe(|| body(token).error()));
             tasks.on_task_ended(&shared, Criticality::Critical, end);
@@ -291,7 +292,8 @@ impl Tasks {
         F: Future<Output: TaskOutput> + Send + 'static,
     {
         let name: Arc<str> = name.into();
-        let (tasks, alive) = (self.clone(), TaskRegistration::new(&self.group, &name));
+        let tasks = self.clone();
+        let alive = TaskRegistration::new(&self.group, &name);
         // unwind safety: the task's state is not used after a panic
         AssertUnwindSafe(task).catch_unwind().map(move |end| {
             tasks.on_task_ended(&name, criticality, end.map(TaskOutput::error));

@@ -153,7 +153,8 @@ mod tests {
     }
 
     fn start() -> Telemetry {
-        let (readiness, token) = (Readiness::new(), CancellationToken::new());
+        let readiness = Readiness::new();
+        let token = CancellationToken::new();
         let server = TelemetryServer::bind(
             "127.0.0.1:0".parse().unwrap(),
             Metrics::new(),

@@ -199,9 +199,11 @@ impl Workers {
     /// Each worker's CPU use during the next interval, in percent of a core. Waiting for a core
     /// does not count, because another thread would wait too.
     async fn measure_loads(&self) -> Vec<u64> {
-        let (before, began) = (self.cpu_times().await, Instant::now());
+        let before = self.cpu_times().await;
+        let began = Instant::now();
         tokio::time::sleep(SAMPLE_INTERVAL).await;
-        let (after, elapsed) = (self.cpu_times().await, began.elapsed().as_micros().max(1));
+        let after = self.cpu_times().await;
+        let elapsed = began.elapsed().as_micros().max(1);
         let percent = |(after, before): (Duration, Duration)| {
             u64::try_from(after.saturating_sub(before).as_micros() * 100 / elapsed).unwrap_or(100)
         };
@@ -250,7 +252,8 @@ impl Workers {
 
 fn start_thread(index: usize, stop: &CancellationToken) -> io::Result<(Handle, WorkerExit)> {
     let name = if index == 0 { "data".to_owned() } else { format!("data-{index}") };
-    let (stop, (started, handle)) = (stop.clone(), std::sync::mpsc::sync_channel(1));
+    let stop = stop.clone();
+    let (started, handle) = std::sync::mpsc::sync_channel(1);
     let thread = std::thread::Builder::new().name(name).spawn(move || {
         CURRENT_WORKER.set(index);
         // built here, because a failed spawn must not drop a runtime within the caller's

@@ -468,8 +468,9 @@ mod tests {
 
     #[test]
     fn unknown_service_names_do_not_become_labels() {
-        let (metrics, all, (_trigger, drain)) =
-            (SidecarMetrics::default(), Metrics::new(), Drain::new());
+        let metrics = SidecarMetrics::default();
+        let all = Metrics::new();
+        let (_trigger, drain) = Drain::new();
         metrics.traffic.register(&all, causeway_telemetry::MetricsNaming::Causeway);
         let call = |name: &str, serves| {
             let mut access =

@@ -83,8 +83,8 @@ mod tests {
     #[test]
     fn the_reserve_is_kept_and_released_descriptors_are_reused() {
         let descriptors = DescriptorBudget::new(10, 8);
-        let (first, _second) =
-            (descriptors.try_acquire().unwrap(), descriptors.try_acquire().unwrap());
+        let first = descriptors.try_acquire().unwrap();
+        let _second = descriptors.try_acquire().unwrap();
         let error = descriptors.try_acquire().unwrap_err().to_string();
         assert!(
             error.contains("the process limit is 10,") && error.contains("LimitNOFILE"),

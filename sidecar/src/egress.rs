@@ -85,8 +85,8 @@ impl EgressControl {
 
     /// Remembers that `rules` have refused `to`, and says why.
     pub(crate) fn refuse(&self, rules: EgressRules<'_>, to: &OutsideDestination) -> String {
-        let (mut recent, host) =
-            (self.refused_at.lock(), format!("{} port {}", to.host(), to.addr.port()));
+        let mut recent = self.refused_at.lock();
+        let host = format!("{} port {}", to.host(), to.addr.port());
         if recent.len() < MAX_NAMED || recent.contains_key(&host) {
             recent.insert(host, Instant::now());
         }
@@ -105,7 +105,9 @@ impl EgressControl {
 pub(crate) fn denial_text(rules: EgressRules<'_>, to: &OutsideDestination) -> String {
     let policies: Vec<_> =
         rules.counted().take(MAX_NAMED).map(|(name, _)| name.to_string()).collect();
-    let (policies, host, port) = (policies.join(", "), to.host(), to.addr.port());
+    let policies = policies.join(", ");
+    let host = to.host();
+    let port = to.addr.port();
     let other = to.stated_name().filter(|name| *name != host);
     let other = other.map(|name| format!(", which DNS has not returned for {name:?}"));
     format!(

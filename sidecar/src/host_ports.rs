@@ -75,7 +75,8 @@ fn listening_addrs(table: impl BufRead, transport: Transport) -> Vec<SocketAddr>
     let lines = table.lines().map_while(Result::ok).skip(1);
     let sockets = lines.map_while(|line| {
         let mut columns = line.split_ascii_whitespace().skip(1);
-        let (local, state) = (columns.next()?, columns.nth(1)?);
+        let local = columns.next()?;
+        let state = columns.nth(1)?;
         match transport {
             Transport::Udp => {
                 Some((state == STATE_UNCONNECTED).then(|| parse_addr(local)).flatten())

@@ -152,7 +152,8 @@ impl InboundProxy {
                 allowed = allowed.saturating_mul(2).min(self.limits.max_streams_per_peer);
                 peer.connection.set_max_concurrent_bi_streams(VarInt::from_u32(allowed));
             }
-            let (this, peer) = (Arc::clone(self), Arc::clone(peer));
+            let this = Arc::clone(self);
+            let peer = Arc::clone(peer);
             self.workers.count_stream();
             spawn_in_place(async move {
                 let _lease = lease;
@@ -333,7 +334,8 @@ async fn dial_application(
         ms => Duration::from_millis(ms.into()),
     };
     let sources = inbound.source_ips(peer);
-    let (StreamHeader { service, port, .. }, limit) = (header, own.min(theirs));
+    let StreamHeader { service, port, .. } = header;
+    let limit = own.min(theirs);
     let dialed = match outside_server {
         Some(server) => Box::pin(inbound.app.dial_server(service, *port, server, limit)).await,
         None => inbound.app.dial_from(service, *port, sources, limit).await,

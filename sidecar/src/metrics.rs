@@ -183,7 +183,8 @@ mod tests {
 
     #[test]
     fn a_log_entry_counts_as_open_until_dropped() {
-        let (metrics, all) = (SidecarMetrics::default(), Metrics::new());
+        let metrics = SidecarMetrics::default();
+        let all = Metrics::new();
         all.registry(|registry| metrics.register(registry));
         let (_trigger, drain) = Drain::new();
         let mut access =

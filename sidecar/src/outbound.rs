@@ -419,7 +419,8 @@ impl OptimisticData for TcpOpener<'_> {
             return Err(client_gone());
         }
         let Self { tcp, sent, detected, read_failed } = self;
-        let (room, is_detected) = (MAX_REPLAY_BYTES - sent.bytes, detected.initialized());
+        let room = MAX_REPLAY_BYTES - sent.bytes;
+        let is_detected = detected.initialized();
         let may_read = wanted && is_detected && !sent.eof && !*read_failed && room > 0;
         tokio::select! {
             _ = detected.wait(), if !is_detected => {}
@@ -472,7 +473,8 @@ impl StreamOpener for TcpOpener<'_> {
         meter: &ByteMeter,
         may_abandon: bool,
     ) -> Result<OpenedStream, OpenAttemptError> {
-        let (mut stream, peer) = (RelayStream::new(halves), lease.peer());
+        let mut stream = RelayStream::new(halves);
+        let peer = lease.peer();
         let mut rest = first_frames(peer, header, &self.sent.chunks)?;
         peer.expect_ack();
         self.read_failed = false;
@@ -514,7 +516,8 @@ mod tests {
         listener.set_nonblocking(true).unwrap();
         let addr = listener.local_addr().unwrap();
         let _clients = [(); 2].map(|()| std::net::TcpStream::connect(addr).unwrap());
-        let ((trigger, drain), mut guards_when_accepting) = (Drain::new(), Vec::new());
+        let (trigger, drain) = Drain::new();
+        let mut guards_when_accepting = Vec::new();
         let on_accept = |_, _, _| {
             trigger.begin();
             guards_when_accepting.push(drain.live());

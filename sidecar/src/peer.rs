@@ -135,7 +135,8 @@ impl PeerConnection {
 
     /// Sends `message` on a stream of its own, in the background. It is lost if the peer is gone.
     pub(crate) fn signal(&self, message: impl Into<DataMessage>) {
-        let (connection, frame) = (self.connection.clone(), message.into().to_frame());
+        let connection = self.connection.clone();
+        let frame = message.into().to_frame();
         tokio::spawn(async move {
             let (mut send, _) = connection.open_bi().await.ok()?;
             send.write_chunk(frame.ok()?).await.ok()?;
@@ -302,7 +303,8 @@ impl PeerConnection {
         keep_alive: Duration,
         overlay: &Overlay,
     ) -> Infallible {
-        let (mut active, mut gateways) = (self.active.subscribe(), overlay.any_alive());
+        let mut active = self.active.subscribe();
+        let mut gateways = overlay.any_alive();
         loop {
             let suspect = self.is_suspect();
             if !suspect && !*active.borrow_and_update() && !self.liveness.lock().is_awaiting_ack() {
@@ -320,7 +322,8 @@ impl PeerConnection {
                 self.send_keep_alive();
             }
             sleep(if suspect { SUSPECT_LIVENESS_INTERVAL } else { LIVENESS_INTERVAL }).await;
-            let (stats, now) = (self.connection.stats(), Instant::now());
+            let stats = self.connection.stats();
+            let now = Instant::now();
             let (now_suspect, is_due) = {
                 let mut liveness = self.liveness.lock();
                 liveness.update(stats.udp_rx.datagrams, now);

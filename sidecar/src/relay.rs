@@ -170,7 +170,8 @@ async fn relay_both_ways(
     let mut reader = ChunkReader::new(recv);
     let aborted = pin!(wait_reset_or_idle(tcp, context.meter, idle));
     let mut aborted = pin!(poll_when_woken(aborted));
-    let (mut to_peer_open, mut state) = (true, FromPeerState::Open);
+    let mut to_peer_open = true;
+    let mut state = FromPeerState::Open;
     while to_peer_open || state != FromPeerState::Done {
         let copy_from_peer = async {
             match state {
@@ -478,7 +479,8 @@ enum WriteHint {
 /// Writes all `chunks`, leaving them empty. The first write skips the readiness check: the socket
 /// is usually writable, and a new one has no readiness event yet.
 async fn write_tcp(tcp: &TcpStream, chunks: &mut [Bytes], hint: WriteHint) -> io::Result<()> {
-    let (mut rest, mut waited) = (chunks, false);
+    let mut rest = chunks;
+    let mut waited = false;
     loop {
         let done = rest.iter().take_while(|chunk| chunk.is_empty()).count();
         rest = &mut rest[done..];

@@ -59,7 +59,8 @@ impl ServedHealth {
 
     /// Returns a callback that takes check results and reports the combined health to gateways.
     pub(crate) fn callback(&self, control: &ControlClient) -> HealthCallback {
-        let (service_health, control) = (self.clone(), control.clone());
+        let service_health = self.clone();
+        let control = control.clone();
         Arc::new(move |service, health| {
             // held while reporting, to keep changes in order
             let mut sources = service_health.0.lock();
@@ -112,7 +113,8 @@ pub(crate) struct AssignmentFollower {
 impl AssignmentFollower {
     /// Runs until the tasks are cancelled.
     pub(crate) async fn run(self) {
-        let (mut assigned, end) = (self.control.assigned(), self.tasks.token());
+        let mut assigned = self.control.assigned();
+        let end = self.tasks.token();
         if self.config.instance.is_none() {
             // keep the sender alive for the receivers
             return end.cancelled().await;

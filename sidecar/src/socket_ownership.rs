@@ -86,7 +86,8 @@ impl ListenerTasks {
         name: impl Into<String>,
         serve: impl Future<Output = io::Result<()>> + Send + 'static,
     ) {
-        let (ownership, end) = (self.ownership.clone(), self.tasks.token());
+        let ownership = self.ownership.clone();
+        let end = self.tasks.token();
         self.tasks.spawn_on(&self.data, name, async move {
             if ownership.acquired(&end).await { serve.await } else { Ok(()) }
         });

@@ -109,7 +109,8 @@ async fn start(
 ) -> Result<RunningSidecar, SidecarError> {
     let tasks = Tasks::new();
     let end = tasks.token().drop_guard();
-    let (metrics, readiness) = (Metrics::new(), Readiness::new());
+    let metrics = Metrics::new();
+    let readiness = Readiness::new();
     let attached = readiness.block("attached to the cluster");
     let registered = readiness.block("registered with a gateway");
     let mut sockets = StartupSockets::open(&config).await?;
@@ -155,7 +156,8 @@ async fn start(
         _ => joining.await?,
     };
 
-    let (svid, bundles) = (joined.svid().clone(), joined.bundles().clone());
+    let svid = joined.svid().clone();
+    let bundles = joined.bundles().clone();
     let mut tls = server_config(&svid, &bundles, &[alpn::DATA], ClientAuth::Required, None)?;
     if config.early_data != causeway_wire::data::EarlyDataPolicy::Off {
         tls = causeway_identity::with_tickets(&tls);
@@ -250,7 +252,8 @@ fn serve_telemetry(
     let listener = sockets.tcp("telemetry", "--telemetry", "telemetry".to_owned(), addr)?;
     let server = TelemetryServer::from_listener(listener, metrics.clone(), readiness.clone())?;
     let server = server.with_routes(health::probe_routes(config));
-    let (ownership, end) = (ownership.clone(), tasks.token());
+    let ownership = ownership.clone();
+    let end = tasks.token();
     tasks.spawn_critical("telemetry", async move {
         // only the owner of the socket serves, or either process could answer a request
         if ownership.acquired(&end).await {

@@ -57,8 +57,10 @@ impl StatusMonitor {
         });
         // the overlay's buffers keep their size until a restart
         let small_buffers = problems::small_socket_buffers(self.overlay.local_addr());
-        let (mut sampler, mut cpu_wait) = (PathSampler::default(), CpuWaitMeter::new());
-        let (mut waited, mut read_at) = (0, Instant::now());
+        let mut sampler = PathSampler::default();
+        let mut cpu_wait = CpuWaitMeter::new();
+        let mut waited = 0;
+        let mut read_at = Instant::now();
         loop {
             let gateways = self.overlay.gateways();
             let paths = sampler.sample(&self.pool.peers(), |peer| self.is_direct(peer));

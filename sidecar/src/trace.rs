@@ -84,7 +84,8 @@ impl RecordTrace {
             return;
         }
         let Some(span_id) = self.span else { return };
-        let (trace_id, is_random) = (self.id, self.is_random);
+        let trace_id = self.id;
+        let is_random = self.is_random;
         let context = TraceContext { trace_id, span_id, sampled: Some(true), is_random };
         propagation::inject(headers, self.headers, &context, self.parent);
     }

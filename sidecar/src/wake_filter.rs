@@ -116,7 +116,9 @@ mod tests {
 
     #[test]
     fn a_pending_future_is_polled_again_only_after_a_wakeup() {
-        let (mut filter, task, mut left) = (WakeFilter::new(), Arc::new(Task::default()), None);
+        let mut filter = WakeFilter::new();
+        let task = Arc::new(Task::default());
+        let mut left = None;
         assert!(asks(&mut filter, &task, &mut left));
         assert!(!asks(&mut filter, &task, &mut left));
         left.take().unwrap().wake();
@@ -129,7 +131,8 @@ mod tests {
 
     #[test]
     fn another_task_is_woken_from_its_first_poll_on() {
-        let (mut filter, mut left) = (WakeFilter::new(), None);
+        let mut filter = WakeFilter::new();
+        let mut left = None;
         let [before, after] = [(); 2].map(|()| Arc::new(Task::default()));
         assert!(asks(&mut filter, &before, &mut left));
         assert!(asks(&mut filter, &after, &mut left));

@@ -36,7 +36,8 @@ impl LiveClient {
 
     /// Returns the parsed body of a successful response.
     pub(crate) fn get<T: DeserializeOwned>(&self, request: &AdminRequest) -> Result<T> {
-        let (body, client) = (self.get_bytes(request)?, self.current());
+        let body = self.get_bytes(request)?;
+        let client = self.current();
         let parsed = serde_json::from_slice(&body);
         Ok(parsed
             .map_err(|error| explain(client.address(), &client.access.origin, &error.into()))?)
@@ -73,7 +74,8 @@ impl LiveClient {
 }
 
 fn read_from_any(api: &AdminClient, request: &AdminRequest) -> Result<Response<Vec<u8>>, CliError> {
-    let (start, count) = (api.current.load(Relaxed), api.addresses.len());
+    let start = api.current.load(Relaxed);
+    let count = api.addresses.len();
     let first = match read_from(api, &api.addresses[start], request) {
         Ok(response) => return Ok(response),
         Err(failure) => failure,

@@ -208,7 +208,8 @@ fn help_footers_wrap_only_between_words_of_a_paragraph() {
         let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
         let lines: Vec<&str> = help.lines().chain([""]).collect();
         for pair in lines.windows(2) {
-            let (line, next) = (pair[0], pair[1]);
+            let line = pair[0];
+            let next = pair[1];
             if line.starts_with(' ') {
                 assert!(line.len() <= 80, "{}: wider than 80 columns: {line}", command.get_name());
             } else {

@@ -60,7 +60,8 @@ impl Args {
                     .cause(error.to_string())
                     .fix("pass another --port, or omit it to select a free one")
             })?;
-        let (address, mut stop) = (listener.local_addr()?, CommandSignals::new()?);
+        let address = listener.local_addr()?;
+        let mut stop = CommandSignals::new()?;
         let guard = DashboardGuard::new(address.port());
         let url = format!("http://{address}/?token={}", guard.token());
         self.query.output.format.stream(&json!({ "url": url }), || url.clone())?;

@@ -84,7 +84,8 @@ fn outcome(mut failed: Vec<(String, CliError)>, all: usize) -> Result<()> {
 /// Returns the kind and name of each document, in deletion order. Reports every document that lacks
 /// them.
 fn subjects(documents: &[SourceDocument]) -> Result<Vec<(String, String)>> {
-    let (mut named, mut errors) = (Vec::new(), Vec::new());
+    let mut named = Vec::new();
+    let mut errors = Vec::new();
     for found in documents {
         match found.kind_and_name() {
             // Both become URL path segments, so they must be validated.

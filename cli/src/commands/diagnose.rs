@@ -53,17 +53,20 @@ fn is_critical(cause: &DiagnosedCause) -> bool {
 }
 
 fn report(diagnosis: &Diagnosis, described: usize, palette: Palette) -> String {
-    let (cluster, causes) = (printable(&diagnosis.cluster), &diagnosis.causes);
+    let cluster = printable(&diagnosis.cluster);
+    let causes = &diagnosis.causes;
     if causes.is_empty() {
         let checks = pluralize(diagnosis.checks, "check");
         return palette
             .paint(Tone::Good, &format!("{cluster} is healthy: {checks} found no problem"));
     }
     let critical = causes.iter().filter(|cause| is_critical(cause)).count();
-    let (all, critical) = (causes.len() + diagnosis.omitted, critical + diagnosis.omitted_critical);
+    let all = causes.len() + diagnosis.omitted;
+    let critical = critical + diagnosis.omitted_critical;
     let mut parts = vec![format!("{cluster}: {}, {critical} critical", pluralize(all, "problem"))];
     // Ages are relative to the gateway's clock, which may differ from this one.
-    let (now, mut ranked) = (diagnosis.at, (1..).zip(causes));
+    let now = diagnosis.at;
+    let mut ranked = (1..).zip(causes);
     let first = ranked.by_ref().take(described);
     parts.extend(first.map(|(rank, cause)| describe(rank, cause, now, palette)));
     let titles: Vec<_> = ranked.map(|(rank, cause)| title(rank, cause, palette)).collect();

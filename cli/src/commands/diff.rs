@@ -72,8 +72,8 @@ impl Args {
 
 /// The unified diff of one document.
 fn unified_diff(document: &AppliedDocument, found: &SourceDocument) -> Result<String> {
-    let (before, after) =
-        (to_yaml(document, document.before.as_ref())?, to_yaml(document, document.after.as_ref())?);
+    let before = to_yaml(document, document.before.as_ref())?;
+    let after = to_yaml(document, document.after.as_ref())?;
     let name = resource_label(&document.kind, &document.name);
     let old = if document.before.is_some() {
         format!("{name} (cluster)")

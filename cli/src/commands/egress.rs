@@ -54,7 +54,8 @@ impl Args {
         let (EgressCommand::List(selection) | EgressCommand::Propose { selection, .. }) =
             &self.command;
         let api = LiveClient::for_target(&selection.query.target)?;
-        let (found, out) = (selection.fetch(&api)?, &selection.query.output);
+        let found = selection.fetch(&api)?;
+        let out = &selection.query.output;
         let period =
             format!("the gateway has observed {}", output::duration(found.observed_seconds));
         if let EgressCommand::Propose { kubernetes, .. } = self.command {
@@ -105,10 +106,8 @@ pub(super) fn table(all: &[EgressDestination]) -> TextTable {
         "LAST",
     ]);
     for it in all {
-        let (caller, last) = (
-            format!("{}.{}", it.account, it.namespace),
-            output::duration(it.idle_seconds) + " ago",
-        );
+        let caller = format!("{}.{}", it.account, it.namespace);
+        let last = output::duration(it.idle_seconds) + " ago";
         table.row([
             &caller,
             &it.host,

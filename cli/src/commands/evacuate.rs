@@ -65,7 +65,8 @@ pub(crate) struct EvacuateArgs {
 
 impl EvacuateArgs {
     pub(crate) fn run(&self) -> Result<()> {
-        let (api, out) = (self.query.api()?, self.query.output);
+        let api = self.query.api()?;
+        let out = self.query.output;
         if self.dry_run {
             let request = self.with_scope(AdminRequest::get("/v1/evacuations/preview"));
             return out.show(&api.send(&request)?, preview_table);

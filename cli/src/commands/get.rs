@@ -142,7 +142,8 @@ fn collect_kinds<T>(fetch: impl Fn(&str) -> Result<Vec<T>>) -> Result<Vec<T>> {
 
 /// Fetches all resources of a kind.
 pub(super) fn fetch_all(api: &AdminClient, kind: &str) -> Result<Vec<ResourceDocument>> {
-    let (mut documents, mut after) = (Vec::new(), None::<String>);
+    let mut documents = Vec::new();
+    let mut after = None::<String>;
     loop {
         let request =
             AdminRequest::get(&format!("/v1/resources/{kind}")).query("limit", Some(PAGE_SIZE));

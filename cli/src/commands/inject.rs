@@ -189,7 +189,8 @@ mod tests {
         let list = || [json!({ "kind": "List", "apiVersion": "v1", "items": [pod, service] })];
         let settings =
             InjectionSettings { image: "causeway:1".to_owned(), ..InjectionSettings::default() };
-        let (mut alone, mut together) = (list(), list());
+        let mut alone = list();
+        let mut together = list();
         assert_eq!(inject_without_services(&mut alone, "shop", &settings).unwrap().len(), 1);
         inject(&mut together, "shop", &settings).unwrap();
         let serves = |list: &[Value]| list[0].to_string().contains("--serve=a.shop:80");

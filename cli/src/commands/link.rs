@@ -374,7 +374,8 @@ impl LinkArgs {
     }
 
     fn remove(&self) -> Result<()> {
-        let (api, cluster) = (AdminClient::for_target(&self.target)?, &self.cluster);
+        let api = AdminClient::for_target(&self.target)?;
+        let cluster = &self.cluster;
         let path = format!("/v1/links/{cluster}");
         api.delete(&path)?;
         if api.get::<LinkInfo>(&path).is_ok_and(|link| link.federated) {

@@ -32,7 +32,9 @@ fn table(service: &ServiceInfo) -> String {
         "CLUSTER", "REGION", "ZONE", "WORKLOAD", "HEALTH", "WEIGHT", "ORIGIN", "STALE",
     ]);
     for offer in &service.offers {
-        let (cluster, origin, stale) = (&offer.cluster, &offer.origin, seconds(offer.stale_for));
+        let cluster = &offer.cluster;
+        let origin = &offer.origin;
+        let stale = seconds(offer.stale_for);
         for endpoint in &offer.endpoints {
             table.row([
                 cluster,

@@ -189,8 +189,9 @@ impl Args {
         if let Some(Command::Show(args)) = &self.command {
             return args.run();
         }
-        let (api, request, format) =
-            (AdminClient::for_target(&self.target)?, self.which.request(), self.output.format);
+        let api = AdminClient::for_target(&self.target)?;
+        let request = self.which.request();
+        let format = self.output.format;
         if self.watch {
             return watch::run(
                 &api,

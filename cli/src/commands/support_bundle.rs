@@ -68,7 +68,8 @@ impl Args {
         let default = || format!("causeway-support-{}.json", now.replace([':', '-'], "")).into();
         let path = self.file.clone().unwrap_or_else(default);
         let api = LiveClient::for_target(&self.query.target)?;
-        let (mut parts, mut errors) = (Map::new(), BTreeMap::new());
+        let mut parts = Map::new();
+        let mut errors = BTreeMap::new();
         for (name, part) in with_progress("collecting the bundle", || collect(&api))? {
             match part {
                 Ok(value) => drop(parts.insert(name.to_owned(), value)),
@@ -101,7 +102,8 @@ fn collect(api: &LiveClient) -> Result<Vec<(&'static str, Result<Value>)>> {
 }
 
 fn services(api: &AdminClient) -> Result<Value> {
-    let (mut services, mut after) = (Vec::new(), None::<String>);
+    let mut services = Vec::new();
+    let mut after = None::<String>;
     loop {
         let request = AdminRequest::get("/v1/services?limit=1000").query("after", after.as_deref());
         let page: ServicePage = api.send(&request)?;

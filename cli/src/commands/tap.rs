@@ -79,7 +79,8 @@ impl Args {
     pub(crate) fn run(&self) -> Result<()> {
         let api = LiveClient::for_target(&self.query.target)?;
         let mut tap = with_progress("starting the tap", || TapCursor::open(&api, self.request()))?;
-        let (stop, start) = (StopRequest::on_signals()?, Instant::now());
+        let stop = StopRequest::on_signals()?;
+        let start = Instant::now();
         let mut printer = TapPrinter::new(self.query.output.format);
         let mut remaining = self.count.unwrap_or(usize::MAX);
         output::note("# waiting for requests; press Ctrl-C to stop");

@@ -51,7 +51,8 @@ impl Args {
         let stop = StopRequest::on_signals()?;
         let wants_screen = self.query.output.format == OutputFormat::Table && self.count.is_none();
         let screen = if wants_screen { FullScreen::open(&stop)? } else { None };
-        let (mut failure, mut shown) = (None, 0_u32);
+        let mut failure = None;
+        let mut shown = 0_u32;
         loop {
             match (&screen, &failure) {
                 (Some(screen), _) => {

@@ -111,7 +111,8 @@ impl TrafficOrder {
             (state, value.unwrap_or(f64::INFINITY))
         };
         services.sort_by(|a, b| {
-            let (a, b) = (key(a), key(b));
+            let a = key(a);
+            let b = key(b);
             a.0.cmp(&b.0).then(a.1.total_cmp(&b.1))
         });
     }

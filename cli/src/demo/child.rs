@@ -91,7 +91,8 @@ impl DemoProcess {
 
     /// Waits until the process reports ready.
     pub(super) async fn wait_ready(&mut self) -> Result<Duration> {
-        let (name, telemetry) = (self.name.clone(), self.telemetry);
+        let name = self.name.clone();
+        let telemetry = self.telemetry;
         let what = format!("{name} is ready (http://{telemetry}/ready)");
         let ((), took) = wait::until(&what, READY_TIMEOUT, async || {
             // Fail early instead of waiting for the timeout.

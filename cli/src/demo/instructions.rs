@@ -29,7 +29,8 @@ pub(super) fn process_table(mesh: &DemoMesh) -> String {
             &role,
         ]);
     }
-    let (cluster, service) = (DemoIngress::CLUSTER, DemoIngress::APP.service());
+    let cluster = DemoIngress::CLUSTER;
+    let service = DemoIngress::APP.service();
     let role = format!("ingress of {cluster}; a browser reaches {service} at its address");
     table.row([&DemoIngress::NAME, &optional(mesh.ingress.pid()), &DemoIngress::addr(), &role]);
     table.to_string()

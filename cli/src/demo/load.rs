@@ -60,7 +60,8 @@ impl DemoLoad {
     /// Starts the load. Returns once every request loop has received a response and the download
     /// has started.
     pub(super) async fn start() -> Result<Self> {
-        let (started_at, stop) = (Instant::now(), CancellationToken::new());
+        let started_at = Instant::now();
+        let stop = CancellationToken::new();
         let stats = Arc::new(DemoRequestStats::default());
         let requests = (0..CONCURRENT_REQUESTS).map(|index| {
             let to = DemoCluster::BOTH[index % 2].load_listen_addr();

@@ -44,7 +44,8 @@ impl DemoMesh {
     pub(super) fn new(dir: PathBuf, plan: DemoPlan) -> Result<Self> {
         let exe = std::env::current_exe().context("cannot find the path of this executable")?;
         let reaper = Arc::new(ProcessReaper::start(&exe)?);
-        let (gateways, sidecars) = (plan.gateways(), plan.sidecars());
+        let gateways = plan.gateways();
+        let sidecars = plan.sidecars();
         let services = DemoServices::start(sidecars.clone())?;
         let child = |name, telemetry| DemoProcess::new(name, telemetry, &dir, reaper.clone());
         let gateways: Vec<_> =
@@ -121,7 +122,8 @@ impl DemoMesh {
 
     async fn start_sidecars(&mut self, app: DemoApp) -> Result<()> {
         let cluster = app.cluster();
-        let ([http_port, load], uses) = (app.service_specs(), app.endpoints().to_string());
+        let [http_port, load] = app.service_specs();
+        let uses = app.endpoints().to_string();
         let services = ["--service", &http_port, "--service", &load];
         let create =
             [&["token", "create", "--uses", &uses, "--context", cluster.name()][..], &services]
@@ -162,7 +164,8 @@ impl DemoMesh {
 
     /// Creates a federation in the first cluster, and lets the others join it.
     async fn federate(&self) -> Result<()> {
-        let (first, uses) = (DemoCluster::Iad.name(), (self.plan.cluster_count - 1).to_string());
+        let first = DemoCluster::Iad.name();
+        let uses = (self.plan.cluster_count - 1).to_string();
         self.env.run_ok(&["federation", "create", "demo", "--context", first]).await?;
         let invite = ["federation", "invite", "--uses", &uses, "--context", first];
         let token = self.env.run_ok(&invite).await?;
@@ -242,7 +245,8 @@ impl DemoMesh {
         app: DemoApp,
     ) -> Result<(), UnmetCondition> {
         let running = self.running_sidecars(app);
-        let (name, cluster) = (gateway.name(), app.cluster());
+        let name = gateway.name();
+        let cluster = app.cluster();
         let Some(offer) = offer(services, app.service(), cluster.name()) else {
             return Err(UnmetCondition::Pending(format!(
                 "{name} does not list {} of {cluster}",

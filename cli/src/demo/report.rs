@@ -73,7 +73,8 @@ impl TourReport {
     /// Prints and records the results of a load.
     pub(super) fn record_outcome(&mut self, outcome: &DemoLoadOutcome) -> Result<()> {
         let stats = &outcome.stats;
-        let (requests, failed) = (stats.requests(), stats.failures());
+        let requests = stats.requests();
+        let failed = stats.failures();
         self.requests += requests;
         self.failed_requests += failed;
         self.log(&format!(

@@ -167,8 +167,11 @@ async fn hello(
         }
     }
     let cluster = sidecar.cluster();
-    let (service, region, zone) = (sidecar.app.service(), cluster.region(), sidecar.zone());
-    let (endpoint, path) = (sidecar.name(), uri.path());
+    let service = sidecar.app.service();
+    let region = cluster.region();
+    let zone = sidecar.zone();
+    let endpoint = sidecar.name();
+    let path = uri.path();
     Ok(format!(
         "hello from {service} in {cluster} ({region}, {zone})\nendpoint {endpoint}, path {path}, \
          called from {caller}\n"
@@ -273,7 +276,8 @@ mod tests {
     async fn the_fault_fails_one_request_in_ten_and_delays_one_in_a_hundred() {
         let (services, addr) = services();
         services.start_fault();
-        let (mut connection, start) = (DemoConnection::open(addr).await.unwrap(), Instant::now());
+        let mut connection = DemoConnection::open(addr).await.unwrap();
+        let start = Instant::now();
         let mut failed = 0;
         for _ in 0..100 {
             failed += u32::from(connection.get("/charge").await.unwrap().status == 500);
@@ -300,10 +304,12 @@ mod tests {
         use std::io::{Read, Write};
 
         const ANSWERS: u64 = 20;
-        let ((_services, addr), received) = (services(), Arc::new(AtomicU64::new(0)));
+        let (_services, addr) = services();
+        let received = Arc::new(AtomicU64::new(0));
         let mut download = std::net::TcpStream::connect(addr).unwrap();
         download.write_all(b"GET /bytes/1000000000000 HTTP/1.1\r\nhost: demo\r\n\r\n").unwrap();
-        let (mut reader, count) = (download.try_clone().unwrap(), Arc::clone(&received));
+        let mut reader = download.try_clone().unwrap();
+        let count = Arc::clone(&received);
         let reader = std::thread::spawn(move || {
             let mut buffer = vec![0; 1 << 20];
             while let Ok(len @ 1..) = reader.read(&mut buffer) {

@@ -163,7 +163,8 @@ impl DemoSidecar {
     /// Command line arguments, except the token. `upstream` is the workload's address.
     pub(super) fn args(self, dir: &Path, upstream: SocketAddr) -> Vec<String> {
         let state = dir.join(self.name()).display().to_string();
-        let (overlay, telemetry) = (format!("{}:0", self.host()), self.telemetry().to_string());
+        let overlay = format!("{}:0", self.host());
+        let telemetry = self.telemetry().to_string();
         let remote_service = self.remote_service();
         let mut args = strings(&["sidecar", "--state-dir", &state, "--overlay", &overlay]);
         let serve = self.app.service_specs().map(|port| format!("{port}={upstream}"));
@@ -198,9 +199,11 @@ impl DemoIngress {
 
     /// Command line arguments, except the token.
     pub(super) fn args() -> Vec<String> {
-        let (addr, service, telemetry) = (Self::addr(), Self::APP.service(), Self::telemetry());
-        let (http, overlay) =
-            (format!("{addr}={service}:{SERVICE_PORT}"), format!("{}:0", addr.ip()));
+        let addr = Self::addr();
+        let service = Self::APP.service();
+        let telemetry = Self::telemetry();
+        let http = format!("{addr}={service}:{SERVICE_PORT}");
+        let overlay = format!("{}:0", addr.ip());
         let mut args = strings(&["ingress", "--http", &http, "--overlay", &overlay]);
         args.extend(strings(&["--telemetry", &telemetry.to_string(), "--drain", "2s"]));
         args

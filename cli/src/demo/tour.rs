@@ -81,7 +81,8 @@ impl Tour<'_> {
     }
 
     async fn ingress(&mut self) -> Result<()> {
-        let (to, service) = (DemoIngress::addr(), DemoIngress::APP.service());
+        let to = DemoIngress::addr();
+        let service = DemoIngress::APP.service();
         let response = http_client::text(to, "/").await?;
         self.report.log(&format!("curl http://{to}/\n  {}", response.replace('\n', "\n  ")))?;
         ensure!(response.contains(service), "the response is not from {service}");
@@ -90,7 +91,8 @@ impl Tour<'_> {
 
     async fn curl(&mut self) -> Result<()> {
         for cluster in DemoCluster::BOTH {
-            let (to, start) = (cluster.listen_addr(), Instant::now());
+            let to = cluster.listen_addr();
+            let start = Instant::now();
             let response = http_client::text(to, "/").await?;
             let took = ms(start.elapsed());
             self.report.log(&format!(
@@ -116,7 +118,8 @@ impl Tour<'_> {
 
     /// Checks payments.shop as reported by a gateway of iad.
     async fn check_payments(&mut self, context: &str) -> Result<()> {
-        let (phx, name) = (DemoCluster::Phx, DemoApp::Payments.service());
+        let phx = DemoCluster::Phx;
+        let name = DemoApp::Payments.service();
         let services = self.mesh.env.services(context).await?;
         let offer = offer(&services, name, phx.name())
             .with_context(|| format!("{name} of {phx} is not listed"))?;

@@ -17,7 +17,8 @@ pub(super) fn start(calls: impl Iterator<Item = DemoCall>) -> JoinSet<()> {
 async fn repeat(call: DemoCall) {
     let mut ticks = interval(Duration::from_secs(1) / call.per_second);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-    let (mut in_flight, mut idle) = (JoinSet::new(), Vec::new());
+    let mut in_flight = JoinSet::new();
+    let mut idle = Vec::new();
     loop {
         ticks.tick().await;
         while let Some(finished) = in_flight.try_join_next() {

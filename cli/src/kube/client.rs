@@ -49,7 +49,8 @@ impl KubeClient<'_> {
         namespace: Option<&str>,
         selection: ListParams,
     ) -> Result<Vec<K>, KubeError> {
-        let (mut all, mut selection) = (Vec::new(), selection.limit(PAGE_SIZE));
+        let mut all = Vec::new();
+        let mut selection = selection.limit(PAGE_SIZE);
         loop {
             let body = self.send(request_for::<K>(namespace).list(&selection)).await?;
             let page: ObjectList<K> = serde_json::from_str(&body)?;

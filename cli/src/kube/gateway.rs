@@ -142,7 +142,8 @@ mod tests {
         let mut waiting = pod("causeway-gateway-1", false);
         waiting.status.as_mut().unwrap().container_statuses.as_mut().unwrap()[1].state =
             typed(&json!({ "waiting": { "reason": "PodInitializing" } }));
-        let (ending, waiting) = ([ending, pod("causeway-gateway-2", false)], [waiting]);
+        let ending = [ending, pod("causeway-gateway-2", false)];
+        let waiting = [waiting];
         assert_eq!(chosen(&ending).unwrap().0, "causeway-gateway-2");
         assert_eq!(chosen(&ending[..1]).unwrap().0, "causeway-gateway-0");
         assert_eq!(chosen(&waiting), None);

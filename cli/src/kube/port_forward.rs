@@ -36,7 +36,8 @@ impl PortForward {
             }
             Err(error) => error,
         };
-        let (pod, port) = (format!("pod/{pod}"), format!(":{ADMIN_PORT}"));
+        let pod = format!("pod/{pod}");
+        let port = format!(":{ADMIN_PORT}");
         let arguments = ["port-forward", "--address=127.0.0.1", &pod, &port];
         Self::wait_for_kubectl(client.kubectl.spawn(&arguments, cause)?).await
     }

@@ -54,7 +54,8 @@ fn message_and_code(error: &Error) -> (String, u8) {
 
 /// Formats the outermost message, each distinct cause, and the suggested fixes.
 fn describe(error: &Error) -> String {
-    let (mut lines, mut fixes) = (Vec::new(), Vec::new());
+    let mut lines = Vec::new();
+    let mut fixes = Vec::new();
     let mut printed = String::new();
     for link in error.chain() {
         let text = link.to_string();

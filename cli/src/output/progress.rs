@@ -27,12 +27,14 @@ pub(crate) fn with_progress<R>(activity: &str, work: impl FnOnce() -> R) -> R {
 }
 
 fn animate(activity: &str, finished: &Receiver<()>) {
-    let (start, mut pause) = (Instant::now(), SHOWN_AFTER);
+    let start = Instant::now();
+    let mut pause = SHOWN_AFTER;
     for frame in ['|', '/', '-', '\\'].into_iter().cycle() {
         if finished.recv_timeout(pause) != Err(RecvTimeoutError::Timeout) {
             break;
         }
-        let (mut stderr, seconds) = (std::io::stderr().lock(), start.elapsed().as_secs());
+        let mut stderr = std::io::stderr().lock();
+        let seconds = start.elapsed().as_secs();
         let _ = write!(stderr, "{ERASE_LINE}{frame} {activity} ({seconds}s)");
         IS_SHOWN.store(true, Relaxed);
         pause = FRAME_INTERVAL;

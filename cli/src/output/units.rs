@@ -29,7 +29,8 @@ pub(crate) fn seconds(seconds: Option<u64>) -> String {
 pub(crate) fn duration(seconds: u64) -> String {
     const UNITS: [(u64, &str); 4] = [(86_400, "d"), (3_600, "h"), (60, "m"), (1, "s")];
     let largest = UNITS.iter().position(|(size, _)| seconds >= *size).unwrap_or(UNITS.len() - 1);
-    let (mut rest, mut parts) = (seconds, Vec::new());
+    let mut rest = seconds;
+    let mut parts = Vec::new();
     for (size, unit) in &UNITS[largest..UNITS.len().min(largest + 2)] {
         let count = rest / size;
         rest %= size;

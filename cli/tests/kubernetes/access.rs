@@ -28,7 +28,8 @@ fn installation() -> Vec<(&'static str, Value)> {
 
 /// The binary with a mock `kubectl`, which prints `answer` if its command line contains `part`.
 fn with_kubectl(server: &MockApiServer, part: &str, answer: &str) -> Command {
-    let (mut command, file) = (server.command(), server.dir.path().join("answers"));
+    let mut command = server.command();
+    let file = server.dir.path().join("answers");
     std::fs::write(&file, format!("{part}\t{answer}\n")).unwrap();
     command.env("PATH", concat!(env!("CARGO_MANIFEST_DIR"), "/tests/bin")).env("ANSWERS", file);
     command
@@ -95,13 +96,15 @@ fn errors_quote_neither_the_kubeconfig_nor_the_output_of_a_plugin() {
 fn proxies_are_selected_as_by_kubectl() {
     let mut server =
         MockApiServer::with_certificate(&no_pods(), |params| params.is_ca = rcgen::IsCa::NoCa);
-    let (broken, addr) = (serve(|_| Ok(())), server.addr);
+    let broken = serve(|_| Ok(()));
+    let addr = server.addr;
     assert_status_fails(server.command().env("HTTPS_PROXY", format!("http://{broken}")), LISTED);
     let proxy = serve(move |mut client| {
         read_head(&mut BufReader::new(&client))?;
         client.write_all(b"HTTP/1.1 200 OK\r\n\r\n")?;
         let mut upstream = TcpStream::connect(addr)?;
-        let (mut from, mut to) = (client.try_clone()?, upstream.try_clone()?);
+        let mut from = client.try_clone()?;
+        let mut to = upstream.try_clone()?;
         std::thread::spawn(move || copy(&mut from, &mut to));
         copy(&mut upstream, &mut client).map(drop)
     });

@@ -37,7 +37,8 @@ impl MockApiServer {
         change(&mut params);
         let key = KeyPair::generate().unwrap();
         let certificate = params.self_signed(&key).unwrap();
-        let (chain, key) = (vec![certificate.der().clone()], key.serialize_der().try_into());
+        let chain = vec![certificate.der().clone()];
+        let key = key.serialize_der().try_into();
         let tls = ServerConfig::builder().with_no_client_auth();
         let tls = Arc::new(tls.with_single_cert(chain, key.unwrap()).unwrap());
         let answers: Vec<_> =
@@ -111,7 +112,8 @@ fn respond(
     let answer = answers.iter().find(|(part, _)| head.contains(part));
     let answer = answer.map_or(&forbidden, |(_, answer)| answer);
     let body = answer.as_str().map_or(answer.to_string(), str::to_owned);
-    let (code, length) = (answer["code"].as_u64().unwrap_or(200), body.len());
+    let code = answer["code"].as_u64().unwrap_or(200);
+    let length = body.len();
     match header("sec-websocket-key: ") {
         Some(key) if code == 200 => {
             forward(stream.into_inner(), key, &body).map_err(io::Error::other)

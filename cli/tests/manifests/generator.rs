@@ -91,7 +91,8 @@ impl ManifestGenerator {
         let head = format!("apiVersion: {version}\nkind: {kind}");
         match self.rng.random_range(0..5) {
             0 => {
-                let (head, value) = ("apiVersion: example.com/v1\nkind: Sample", self.value(4));
+                let head = "apiVersion: example.com/v1\nkind: Sample";
+                let value = self.value(4);
                 format!("{head}\nmetadata: {{ name: seed-{} }}\nx: {value}", self.seed)
             }
             1 => format!("{head}List\nitems:\n- {}", indent(&self.workload(pointer))),

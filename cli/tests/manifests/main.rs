@@ -89,7 +89,8 @@ fn inject_changes_nothing_but_its_own_additions() {
     println!("CAUSEWAY_SEED={first} CAUSEWAY_SEEDS={count}");
     let [inputs, outputs] = [(); 2].map(|()| tempfile::tempdir().unwrap());
     for seed in first..first + count {
-        let (name, content) = (format!("{seed}.yaml"), ManifestGenerator::new(seed).file());
+        let name = format!("{seed}.yaml");
+        let content = ManifestGenerator::new(seed).file();
         fs::write(inputs.path().join(&name), &content).unwrap();
         let output = causeway(INJECT, &inputs.path().join(&name));
         assert!(output.is_ok(), "{output:?}\n{}", String::from_utf8_lossy(&content));

@@ -39,7 +39,8 @@ struct PendingAction {
 impl ActionLog {
     pub(crate) fn start(state: &GatewayState) -> Self {
         let (queue, mut pending) = mpsc::channel(MAX_AUDIT_ENTRIES);
-        let (writer, stop) = (state.replica.clone(), state.tasks.token());
+        let writer = state.replica.clone();
+        let stop = state.tasks.token();
         let write = async move {
             while let Some(action) = pending.recv().await {
                 store(&writer, &action).await;

@@ -161,7 +161,8 @@ pub(crate) async fn authorize(
         );
         return unauthorized();
     };
-    let (method, path) = (request.method(), request.uri().path());
+    let method = request.method();
+    let path = request.uri().path();
     if let Err(error) = operator
         .require_role(required_role(method, path), &request_description::describe(method, path))
     {
@@ -246,7 +247,8 @@ mod tests {
 
     #[test]
     fn a_credential_round_trips() {
-        let (id, secret) = (TokenId([7; 8]), [9; 32]);
+        let id = TokenId([7; 8]);
+        let secret = [9; 32];
         let text = format_credential(id, &secret);
         assert_eq!(parse_credential(&text), Some((id, secret)));
         for wrong in ["", "cwo1_", "cwo1_07_09", &text[1..], &text[..text.len() - 1]] {

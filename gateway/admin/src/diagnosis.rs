@@ -92,7 +92,8 @@ pub(crate) async fn diagnose(
     // Last, so that a gateway that died in the meantime is included.
     let mut found = traffic::compute(state, health_checks::check_quickly).await;
     found.append(scanned);
-    let (at, checks) = (unix_now(), found.checks.len() + reported.services + reported.sidecars);
+    let at = unix_now();
+    let checks = found.checks.len() + reported.services + reported.sidecars;
     // In the order of the nodes, so that every gateway picks the same text for a shared cause.
     reported.views.insert(state.replica.node.id(), found.causes);
     let causes = reported.views.into_values().flatten().chain(reported.causes).collect();
@@ -128,8 +129,8 @@ pub(crate) async fn check(
     };
     reported.causes.extend(reported.views.into_values().flatten().filter(is_new));
     if reported.causes.is_empty() {
-        let (services, sidecars) =
-            (pluralize(reported.services, "service"), pluralize(reported.sidecars, "sidecar"));
+        let services = pluralize(reported.services, "service");
+        let sidecars = pluralize(reported.sidecars, "sidecar");
         checks.push(ok("traffic", format!("no problem reported for {services} and {sidecars}")));
     }
     causes.retain(symptoms::is_blocked_link);
@@ -138,7 +139,8 @@ pub(crate) async fn check(
     // A link has its own check, so it is only repeated in place of the services that it stops.
     causes.retain(|cause| !symptoms::is_blocked_link(cause) || !cause.affected.is_empty());
     if causes.len() > MAX_CAUSES {
-        let (seen, why) = (pluralize(causes.len(), "problem"), "only the first ones are listed");
+        let seen = pluralize(causes.len(), "problem");
+        let why = "only the first ones are listed";
         checks.push(warning("traffic", seen, why, "`causeway stat` lists every service"));
         causes.truncate(MAX_CAUSES);
     }
@@ -179,8 +181,10 @@ async fn gather_reports(state: &GatewayState, peers: &ClusterPeers) -> ReportedC
 }
 
 fn judge_reports(state: &GatewayState, totals: &ServiceTotals) -> ReportedCauses {
-    let (began, now) = (Instant::now(), unix_now());
-    let (mut causes, mut sidecars) = (Vec::new(), 0);
+    let began = Instant::now();
+    let now = unix_now();
+    let mut causes = Vec::new();
+    let mut sidecars = 0;
     for status in traffic::sidecars(state) {
         causes.extend(sidecars::causes(&status, state.replica.node.cluster().name.as_str(), now));
         sidecars += 1;
@@ -192,7 +196,8 @@ fn judge_reports(state: &GatewayState, totals: &ServiceTotals) -> ReportedCauses
     let unlinked = removed_link(&state.replica, now)
         .and_then(|link| failures::unlinked_cluster(&link, unknown.collect()));
     causes.extend(found.into_iter().chain(unlinked));
-    let (views, took) = (BTreeMap::new(), began.elapsed());
+    let views = BTreeMap::new();
+    let took = began.elapsed();
     ReportedCauses { views, causes, edges, services, sidecars, gaps, took }
 }
 

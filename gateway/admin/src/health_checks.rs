@@ -78,11 +78,10 @@ pub(crate) fn check_quickly(state: &GatewayState) -> CheckFindings {
 
 /// `current` tells whether the registry accepts changes.
 fn check_state(state: &GatewayState, current: &Result<(), ProposeError>) -> CheckFindings {
-    let (mut found, now) = (CheckFindings::default(), Instant::now());
-    let (cluster, here) = (
-        cluster_wide(&state.replica, "cluster"),
-        local(&state.replica, "gateway", state.replica.node.id()),
-    );
+    let mut found = CheckFindings::default();
+    let now = Instant::now();
+    let cluster = cluster_wide(&state.replica, "cluster");
+    let here = local(&state.replica, "gateway", state.replica.node.id());
     check_registry(state, current, now, &mut found);
     found.append(own_gateway::check(state));
     check_trust(&state.replica, &state.status, now, &mut found);
@@ -141,15 +140,14 @@ fn check_registry(
     now: Instant,
     found: &mut CheckFindings,
 ) {
-    let (status, catalog) = (state.replica.registry.status(), state.replica.catalog());
+    let status = state.replica.registry.status();
+    let catalog = state.replica.catalog();
     let able = catalog
         .gateways()
         .filter(|facts| facts.role == GatewayRole::Gateway && !catalog.is_draining(facts.node))
         .count();
-    let (unresponsive, recover) = (
-        unresponsive_members(&state.replica, &state.siblings, &status, now),
-        state.replica.node.recover_command(),
-    );
+    let unresponsive = unresponsive_members(&state.replica, &state.siblings, &status, now);
+    let recover = state.replica.node.recover_command();
     let lag = state.siblings.lag(now, status.applied);
     let voters =
         registry::VoterHealth { unresponsive: &unresponsive, eligible: able, recover: &recover };
@@ -176,7 +174,8 @@ fn unresponsive_members(
     status: &RegistryStatus,
     now: Instant,
 ) -> BTreeMap<NodeId, Duration> {
-    let (statuses, own) = (siblings.read(), replica.node.id());
+    let statuses = siblings.read();
+    let own = replica.node.id();
     let others = status.voters.iter().chain(&status.learners).filter(|node| **node != own);
     others.filter_map(|node| Some((*node, statuses.dead_for(now, *node)?))).collect()
 }
@@ -187,7 +186,8 @@ fn check_trust(
     now: Instant,
     found: &mut CheckFindings,
 ) {
-    let (catalog, wall_time) = (replica.catalog(), SystemTime::now());
+    let catalog = replica.catalog();
+    let wall_time = SystemTime::now();
     let ca = catalog.cluster().map(|cluster| &cluster.ca);
     // Start of the current step: the announcement, or the activation of the new root.
     let since = ca.and_then(|ca| match &ca.staged {
@@ -229,7 +229,8 @@ fn check_trust(
 }
 
 fn check_clocks(state: &GatewayState, now: Instant, found: &mut CheckFindings) {
-    let (catalog, local_time) = (state.replica.catalog(), unix_secs(SystemTime::now()));
+    let catalog = state.replica.catalog();
+    let local_time = unix_secs(SystemTime::now());
     let peers = catalog.links().filter_map(|link| {
         let (node, ahead) =
             state.links.with_peer(link.peer.id, |peer| peer.clock_skew).flatten()?;
@@ -264,16 +265,16 @@ fn check_clocks(state: &GatewayState, now: Instant, found: &mut CheckFindings) {
 }
 
 fn check_siblings(state: &GatewayState, now: Instant, found: &mut CheckFindings) {
-    let (catalog, paths, own) =
-        (state.replica.catalog(), state.forwarder.paths(), state.replica.node.id());
-    let (gateways, status) = (state.replica.gateways(), state.replica.registry.status());
-    let (has_quorum, recover) = (
-        registry::has_quorum(
-            &status.voters,
-            &unresponsive_members(&state.replica, &state.siblings, &status, now),
-        ),
-        state.replica.node.recover_command(),
+    let catalog = state.replica.catalog();
+    let paths = state.forwarder.paths();
+    let own = state.replica.node.id();
+    let gateways = state.replica.gateways();
+    let status = state.replica.registry.status();
+    let has_quorum = registry::has_quorum(
+        &status.voters,
+        &unresponsive_members(&state.replica, &state.siblings, &status, now),
     );
+    let recover = state.replica.node.recover_command();
     let recover = (!has_quorum).then_some(recover.as_str());
     for facts in gateways.iter().filter(|facts| facts.node != own) {
         let path = paths.iter().find(|path| path.cluster.is_none() && path.node == facts.node);
@@ -311,7 +312,8 @@ fn drained_at(catalog: &Catalog, node: NodeId) -> Option<u64> {
         draining: true,
         ready: BTreeSet::new(),
     });
-    let (name, subject) = (command.name(), command.subject());
+    let name = command.name();
+    let subject = command.subject();
     let drains = catalog.audit().filter(|entry| entry.refused.is_none() && entry.command == name);
     drains.filter(|entry| entry.subject == subject).map(|entry| entry.at).max()
 }
@@ -376,8 +378,8 @@ fn check_import_limits(replica: &ClusterReplica, links: &LinkTable, found: &mut 
     let catalog = replica.catalog();
     let check = |link: &LinkRecord| {
         links.with_peer(link.peer.id, |peer| {
-            let (taken, most) =
-                (peer.imports.retained(None).count(), peer.imports.rules().max_imports);
+            let taken = peer.imports.retained(None).count();
+            let most = peer.imports.rules().max_imports;
             let over = peer.imports.is_over_cap();
             over.then(|| imports::over_limit(&link.peer.name, taken, most, peer.refused.over_cap))
         })?
@@ -395,7 +397,8 @@ fn check_lost_sidecars(
     now: Instant,
     found: &mut CheckFindings,
 ) {
-    let (catalog, live) = (replica.catalog(), workloads.read());
+    let catalog = replica.catalog();
+    let live = workloads.read();
     let lost = live.lost.recent(now).map(|lost| lost_sidecars::LostSidecarInfo {
         workload: lost.workload,
         identity: lost.identity.clone(),

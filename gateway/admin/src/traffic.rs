@@ -154,7 +154,8 @@ pub(crate) fn history(
     telemetry: &TelemetryState,
     service: &ServiceName,
 ) -> (Vec<TrafficPoint>, Vec<TrafficPoint>) {
-    let (store, now) = (telemetry.store(), telemetry.now());
+    let store = telemetry.store();
+    let now = telemetry.now();
     let points = |seconds| {
         let span = store.span(seconds, now);
         let points = store.history(service, &span).into_iter().filter_map(|(at, counts)| {
@@ -170,8 +171,8 @@ pub(crate) fn history(
 
 /// The latest status of each live sidecar of this cluster.
 pub(crate) fn sidecars(state: &GatewayState) -> impl Iterator<Item = SidecarInfo> {
-    let (mut statuses, names) =
-        (state.telemetry.statuses().latest.clone(), ClusterDirectory::new(&state.replica));
+    let mut statuses = state.telemetry.statuses().latest.clone();
+    let names = ClusterDirectory::new(&state.replica);
     statuses.retain(|workload, _| state.workloads.is_alive(*workload));
     statuses.into_iter().map(move |(id, reported)| sidecar_to_api(id, &reported, &names))
 }
@@ -223,7 +224,8 @@ pub(crate) async fn sibling_causes(
     siblings: &SiblingGateways,
     peers: &ClusterPeers,
 ) -> BTreeMap<NodeId, Vec<DiagnosedCause>> {
-    let (mut nodes, paths) = (peers.connected(), forwarder.paths());
+    let mut nodes = peers.connected();
+    let paths = forwarder.paths();
     nodes.retain(|node| {
         let mut own = paths.iter().filter(|path| path.cluster.is_none() && path.node == *node);
         own.any(|path| path.ports_alive > 0)

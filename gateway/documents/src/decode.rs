@@ -48,10 +48,12 @@ struct MetadataFields {
 pub(crate) fn envelope(mut document: Value, errors: &mut FieldErrors) -> Option<DocumentEnvelope> {
     // Moved out, so that decoding the envelope does not copy them.
     let mut take = |field| document.get_mut(field)?.as_object_mut().map(std::mem::take);
-    let (spec, _) = (take("spec"), take("status"));
+    let spec = take("spec");
+    let _ = take("status");
     let document = &document;
     let text = |value: Option<&Value>| value.and_then(Value::as_str).map(str::to_owned);
-    let (kind, name) = (text(document.get("kind")), text(document.pointer("/metadata/name")));
+    let kind = text(document.get("kind"));
+    let name = text(document.pointer("/metadata/name"));
     errors.set_resource(kind.as_deref(), name.as_deref());
     if !document.is_object() {
         let rule = "a document must be a mapping with apiVersion, kind, metadata and spec";
@@ -237,7 +239,8 @@ impl RemovedItems {
         remaining: &mut Value,
         steps: &[JsonPathStep],
     ) -> (Vec<JsonPathStep>, Option<Value>) {
-        let (mut at, mut reach) = (&*remaining, 0);
+        let mut at = &*remaining;
+        let mut reach = 0;
         while let Some(next) = steps.get(reach).and_then(|step| child(at, step)) {
             (at, reach) = (next, reach + 1);
         }

@@ -25,7 +25,9 @@ pub struct JsonSize {
 impl JsonSize {
     /// Measures `json`. If it is malformed, the result covers at least the part before the error.
     pub fn of(json: &[u8]) -> Self {
-        let (mut size, mut depth, mut at) = (Self::default(), 0_usize, 0);
+        let mut size = Self::default();
+        let mut depth = 0_usize;
+        let mut at = 0;
         let mut expects_entry = false;
         while at < json.len() {
             let byte = json[at];

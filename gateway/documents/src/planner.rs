@@ -106,8 +106,10 @@ impl DocumentBatch {
     ) -> Result<Vec<DocumentPlan>, ValidationReport> {
         let mut order: Vec<_> = self.documents.iter().enumerate().collect();
         order.sort_by_key(|(_, entry)| entry.rank);
-        let (mut plans, mut found) = (vec![None; order.len()], ValidationReport::default());
-        let (mut simulation, mut simulated_bytes) = (CatalogSimulation::new(context), 0);
+        let mut plans = vec![None; order.len()];
+        let mut found = ValidationReport::default();
+        let mut simulation = CatalogSimulation::new(context);
+        let mut simulated_bytes = 0;
         let mut defined_by = vec![None; order.len()];
         for (index, entry) in order {
             if context.is_cancelled.load(Relaxed) {

@@ -312,7 +312,8 @@ mod tests {
     #[test]
     fn an_idle_sidecar_is_suspect() {
         let mut sources = SourceTable::new(SourceLimits::default());
-        let (expired, heard) = (WorkloadId(1), WorkloadId(2));
+        let expired = WorkloadId(1);
+        let heard = WorkloadId(2);
         sources.admit(addr(1), SourceClass::Workload(expired), Default::default(), 100);
         sources.admit(addr(2), SourceClass::Workload(heard), Default::default(), 101);
         sources.mark_suspect(100);
@@ -407,9 +408,8 @@ mod tests {
         fn incremental_updates_equal_a_full_rebuild(
             steps in prop::collection::vec(step(), 0..80)
         ) {
-            let (mut sources, mut model) = (
-                SourceTable::new(SourceLimits::default()), Model::default()
-            );
+            let mut sources = SourceTable::new(SourceLimits::default());
+            let mut model = Model::default();
             for (now, step) in (1u64..).zip(steps) {
                 model.take(now, &step);
                 match step {

@@ -121,7 +121,8 @@ impl GatewayProber {
         if !probe::verify(reply, &dialed.key) {
             return None;
         }
-        let (class, arrival) = (SourceClass::Link(cluster, responder), ProbeArrival::default());
+        let class = SourceClass::Link(cluster, responder);
+        let arrival = ProbeArrival::default();
         if !tunnels().any(|path| path.target.class == class && path.state.is_alive()) {
             // if the queue is full, the next reply retries
             let _ = self.shared.admissions.try_send(SourceAdmission { addr, class, arrival });

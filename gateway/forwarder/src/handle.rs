@@ -64,7 +64,8 @@ impl Forwarder {
 
     /// When `workload` was last seen probing, if it is admitted.
     pub fn last_seen(&self, workload: WorkloadId) -> Option<Instant> {
-        let (now, tables) = (Instant::now(), self.shared.tables.load());
+        let now = Instant::now();
+        let tables = self.shared.tables.load();
         let seen_ms = [&tables.workloads, &tables.tunneled]
             .into_iter()
             .filter_map(|sources| sources.get(&workload))
@@ -221,13 +222,15 @@ impl Forwarder {
 
     /// Whether more than keep-alives went to `cluster` in the last few seconds.
     pub fn has_link_traffic(&self, cluster: ClusterId) -> bool {
-        let (now_ms, tables) = (self.shared.millis(Instant::now()), self.shared.tables.load());
+        let now_ms = self.shared.millis(Instant::now());
+        let tables = self.shared.tables.load();
         tables.activity.get(&cluster).is_some_and(|link| link.traffic.is_recent(now_ms))
     }
 
     /// Records the share of the last seconds in which this process waited for a CPU.
     pub fn record_cpu_wait(&self, percent: u8) {
-        let (now_ms, tables) = (self.shared.millis(Instant::now()), self.shared.tables.load());
+        let now_ms = self.shared.millis(Instant::now());
+        let tables = self.shared.tables.load();
         self.shared.overload.record_cpu_wait(now_ms, percent, tables.links.len());
     }
 

@@ -40,7 +40,8 @@ pub(super) async fn run(
     let mut links: FxHashMap<ClusterId, LinkPathState> = FxHashMap::default();
     loop {
         let measured = record_events(&shared, &mut events);
-        let (tables, now) = (shared.tables.load_full(), Instant::now());
+        let tables = shared.tables.load_full();
+        let now = Instant::now();
         links.retain(|cluster, _| tables.links.contains_key(cluster));
         shared.selectors().retain(|cluster, _| tables.links.contains_key(cluster));
         let mut wait = IDLE_INTERVAL;
@@ -146,7 +147,8 @@ fn paths(
         let ports = target.ports.iter().enumerate().filter(|(port, _)| target.is_probed_by(*port));
         ports.map(|(port, path)| {
             let is_usable = !path.draining.load(Relaxed) && !path.too_small.load(Relaxed);
-            let (id, is_preferred) = (target.path_id(port), target.is_preferred);
+            let id = target.path_id(port);
+            let is_preferred = target.is_preferred;
             (LinkPathCandidate { id, is_preferred, is_usable }, path)
         })
     });

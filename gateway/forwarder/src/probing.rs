@@ -99,7 +99,8 @@ fn sender(tables: &ForwardingTables, probe: &Probe) -> Option<(SourceClass, [u8;
             ))
         }
         ProbeScope::Link => {
-            let (cluster, node) = (probe.cluster, NodeId(probe.sender));
+            let cluster = probe.cluster;
+            let node = NodeId(probe.sender);
             let (key, nodes) = tables.link_keys.get(&cluster)?;
             nodes
                 .contains(&node)

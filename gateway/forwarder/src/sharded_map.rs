@@ -157,7 +157,8 @@ mod tests {
         fn it_is_a_map(
             steps in prop::collection::vec((0u64..40, prop::option::of(0u32..4)), 0..200)
         ) {
-            let (mut map, mut model) = (ShardedMap::<u64, u32>::default(), BTreeMap::new());
+            let mut map = ShardedMap::<u64, u32>::default();
+            let mut model = BTreeMap::new();
             let mut pictures = Vec::new();
             for (key, value) in steps {
                 match value {

@@ -92,10 +92,12 @@ mod tests {
 
     /// The times in 20 s at which the verdict changes. Small probes pass until `small_until`.
     fn changes(small_until: u64, passes: impl Fn(u64, u64) -> bool) -> Vec<u64> {
-        let (start, mut check) = (Instant::now(), SizeCheck::default());
+        let start = Instant::now();
+        let mut check = SizeCheck::default();
         let at = |millis| start + Duration::from_millis(millis);
         let has_changed = |&millis: &u64| {
-            let (before, last_answer) = (check.has_failed(), at(millis.min(small_until)));
+            let before = check.has_failed();
+            let last_answer = at(millis.min(small_until));
             let small = SmallProbeResults {
                 rtt: Duration::ZERO,
                 last_answer,
@@ -122,7 +124,8 @@ mod tests {
     #[test]
     fn lost_probes_are_not_repeated_on_an_idle_path_whose_line_is_full() {
         for (is_lossy, queue_ms) in [(true, 0), (false, 200)] {
-            let (start, mut check) = (Instant::now(), SizeCheck::default());
+            let start = Instant::now();
+            let mut check = SizeCheck::default();
             let sent = (0..3000).filter_map(|step| {
                 let now = start + Duration::from_millis(step * 10);
                 let rtt = Duration::from_millis(40 + step.min(1) * queue_ms);

@@ -401,7 +401,8 @@ mod tests {
                 epochs.iter().map(|&epoch| (Epoch(u64::from(epoch)), [epoch; 16])),
             )
         };
-        let (here, there) = (WorkloadId(1), WorkloadId(2));
+        let here = WorkloadId(1);
+        let there = WorkloadId(2);
         let all = [(here, None), (there, Some(NodeId(2)))];
         assert!(inputs.set_keys(keys(&[1, 2])));
         inputs.replace_workloads(all.into_iter());

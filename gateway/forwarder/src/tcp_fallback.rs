@@ -42,7 +42,8 @@ pub(super) fn start(
             _ = token.run_until_cancelled(accepting).await
         });
     }
-    let (dialing, token) = (dialing::run(fallback, sources), tasks.token());
+    let dialing = dialing::run(fallback, sources);
+    let token = tasks.token();
     tasks.spawn_critical("tcp-fallback-dial", async move {
         _ = token.run_until_cancelled(dialing).await
     });

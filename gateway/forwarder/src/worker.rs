@@ -190,7 +190,8 @@ impl ForwarderWorker {
         wait: Duration,
         prober: &mut GatewayProber,
     ) -> impl Iterator<Item = IngressSocket> + use<> {
-        let (listeners, links) = (self.listeners.len(), self.links.sockets[self.index].len());
+        let listeners = self.listeners.len();
+        let links = self.links.sockets[self.index].len();
         let count = listeners + links + usize::from(self.index == 0);
         let ingress = |index: usize| match index.checked_sub(listeners) {
             None => IngressSocket::Listener(index),

@@ -96,11 +96,13 @@ async fn measure(
     link: &LinkConnection,
     duration: Duration,
 ) -> Result<LinkThroughput, LinkQueryError> {
-    let (connection, before) = (&link.connection, link.connection.stats().path);
+    let connection = &link.connection;
+    let before = link.connection.stats().path;
     let opened = link.open(&StartBench {}.into()).await;
     let (_writer, mut reader) = opened.ok_or(LinkQueryError::Unreachable)?;
     let mut last = next_progress(&mut reader).await?;
-    let (mut senders, mut middle) = (JoinSet::new(), last.clone());
+    let mut senders = JoinSet::new();
+    let mut middle = last.clone();
     for _ in 0..STREAMS {
         senders.spawn(fill_stream(connection.clone()));
     }
@@ -151,7 +153,8 @@ pub(crate) async fn receive(
         let _ = writer.send(&LinkQuery::from(refusal(0, "overloaded", BUSY))).await;
         return;
     };
-    let (received, started) = (Arc::new(AtomicU64::new(0)), Instant::now());
+    let received = Arc::new(AtomicU64::new(0));
+    let started = Instant::now();
     let reporting = async {
         let mut tick = tokio::time::interval(PROGRESS_INTERVAL);
         loop {

@@ -247,8 +247,9 @@ impl LinkDialer {
         let attempts = self.targets.entry(target).or_insert_with(new);
         attempts.status = DialStatus::Busy;
         let should_warn = mode == DialMode::Any && attempts.failures + 1 == WARN_AT_FAILURE;
-        let (state, outcome_tx, gateway) =
-            (self.state.clone(), self.outcome_tx.clone(), gateway.clone());
+        let state = self.state.clone();
+        let outcome_tx = self.outcome_tx.clone();
+        let gateway = gateway.clone();
         let peer = LinkedGateway::dialed(link, gateway.node);
         self.state.tasks.spawn("link connection", async move {
             let session_duration = dial(&state, peer, &gateway, mode, should_warn).await;
@@ -291,7 +292,8 @@ async fn dial(
     mode: DialMode,
     should_warn: bool,
 ) -> Option<Duration> {
-    let (cluster, node) = (peer.cluster.name.clone(), peer.node);
+    let cluster = peer.cluster.name.clone();
+    let node = peer.node;
     let mut connecting = pin!(connect(state, &peer, gateway, mode));
     let connected = tokio::select! {
         connected = &mut connecting => connected,

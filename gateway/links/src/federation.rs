@@ -33,7 +33,9 @@ pub(crate) fn start(state: &GatewayState) {
     if state.replica.node.role() == GatewayRole::Forwarder {
         return;
     }
-    let (replica, links, stop) = (state.replica.clone(), state.links.clone(), state.tasks.token());
+    let replica = state.replica.clone();
+    let links = state.links.clone();
+    let stop = state.tasks.token();
     state.tasks.spawn_critical("federation", async move {
         tokio::select! {
             () = Box::pin(intake::run(&replica, &links.statements)) => {}

@@ -38,7 +38,8 @@ pub fn handle_sibling_reports(
     role: GatewayRole,
     reports: &PairReports,
 ) {
-    let (catalog, own) = (replica.catalog(), replica.node.cluster().id);
+    let catalog = replica.catalog();
+    let own = replica.node.cluster().id;
     let known = catalog.gateway(node).map(|known| known.role);
     if role != GatewayRole::Gateway || known != Some(GatewayRole::Gateway) {
         tracing::debug!(
@@ -93,7 +94,8 @@ async fn run(state: GatewayState) {
 /// Polls the links that are due and returns when to poll again. Traffic speeds up heartbeats, and a
 /// fault of the heartbeats speeds up probes.
 fn poll_links(links: &LinkTable, forwarder: &Forwarder) -> Instant {
-    let (unix_ms, now) = (unix_now_ms(), Instant::now());
+    let unix_ms = unix_now_ms();
+    let now = Instant::now();
     let mut wake = now + IDLE_HEARTBEAT_INTERVAL;
     let mut outgoing = Vec::new();
     links.for_each_mut(|peer| {

@@ -183,7 +183,8 @@ pub(crate) async fn connect_to_inviter(
                 .to_owned(),
         );
     }
-    let (cluster, tried) = (core.cluster.clone(), tried.join("; "));
+    let cluster = core.cluster.clone();
+    let tried = tried.join("; ");
     for (addr, cause) in attempts {
         if matches!(cause, HandshakeAttemptError::Timeout(_))
             && let Some(failure) = proxy_failure(addr).await
@@ -198,7 +199,8 @@ pub(crate) async fn connect_to_inviter(
 async fn resolve_inviter(core: &TokenCore) -> (Vec<SocketAddr>, Vec<String>) {
     let gateways = core.gateways.iter().take(MAX_TOKEN_ADDRESSES);
     let lookups = gateways.map(|gateway| timeout(CONNECT_TIMEOUT, resolve_gateway(gateway)));
-    let (mut all, mut errors) = (Vec::new(), Vec::new());
+    let mut all = Vec::new();
+    let mut errors = Vec::new();
     for (resolved, gateway) in join_all(lookups).await.into_iter().zip(&core.gateways) {
         match resolved {
             Ok(Ok(addrs)) if !addrs.is_empty() => all.extend(addrs.into_iter().take(MAX_RESOLVED)),

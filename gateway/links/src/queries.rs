@@ -34,10 +34,12 @@ async fn answer(
     asker: &ClusterFacts,
     (send, receive): (SendStream, RecvStream),
 ) {
-    let (mut writer, mut reader) = (FrameWriter::new(send), FrameReader::new(receive));
+    let mut writer = FrameWriter::new(send);
+    let mut reader = FrameReader::new(receive);
     let reply: LinkQuery = match reader.next::<LinkQuery>().await {
         Ok(Some(LinkQuery::AskStats(ask))) => {
-            let (telemetry, asker) = (state.telemetry.clone(), asker.clone());
+            let telemetry = state.telemetry.clone();
+            let asker = asker.clone();
             let add_up = move || export_stats(&telemetry, &asker, ask.seconds);
             for page in state.telemetry.link_threads.run(add_up).await {
                 if writer.send(&LinkQuery::from(page)).await.is_err() {

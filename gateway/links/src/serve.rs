@@ -162,7 +162,8 @@ async fn serve_pairing(state: &GatewayState, connection: &Connection) -> Result<
             (LinkMessage::from(paired), None)
         }
         Err(error) => {
-            let (reason, message) = (error.reason(), error.to_string());
+            let reason = error.reason();
+            let message = error.to_string();
             tracing::warn!(%cluster, token, reason, "link token refused: {message}");
             let refusal = Refusal { request: 0, reason: reason.to_owned(), message };
             (LinkMessage::from(refusal), Some((CloseCode::TokenRefused, reason.to_owned())))

@@ -108,14 +108,17 @@ pub(crate) async fn run(
     recv: RecvStream,
 ) -> bool {
     let remote = connection.remote_address();
-    let (cluster, node, dialled) = (peer.cluster.name.clone(), peer.node, peer.dialled);
+    let cluster = peer.cluster.name.clone();
+    let node = peer.node;
+    let dialled = peer.dialled;
     let _admitted = state.forwarder.admit_control(remote);
     let _measured = state.metrics.track_link(peer.cluster.id, node, connection);
     let (queue, frames) = mpsc::channel(SEND_QUEUE);
     // A busy session may use up the task's budget. The short queue bounds the writer's work.
     let mut writing = pin!(tokio::task::unconstrained(write(FrameWriter::new(send), frames)));
     // Dropping the reader would fail the peer's writes, and so end its session too early.
-    let (mut reader, mut hello_done) = (FrameReader::new(recv), false);
+    let mut reader = FrameReader::new(recv);
+    let mut hello_done = false;
     let end = {
         let running = session(state, connection, &peer, queue, &mut reader, &mut hello_done);
         tokio::select! {
@@ -227,7 +230,8 @@ async fn session(
     let announcer =
         direct.as_ref().map(|_| TransitAnnouncer::new(peer.cluster.id, state.transit.watch(), now));
     let incoming = IncomingHandler::new(state, peer, direct);
-    let (limits, meter) = (LinkRateLimits::new(), state.metrics.meter("link"));
+    let limits = LinkRateLimits::new();
+    let meter = state.metrics.meter("link");
     let heartbeat = HeartbeatSender::new(connection, feed);
     let mut session = LinkSession {
         state,
@@ -264,7 +268,8 @@ fn start_queries(
     peer: &LinkedGateway,
     protocol: u16,
 ) {
-    let (cluster, node) = (peer.cluster.id, peer.node);
+    let cluster = peer.cluster.id;
+    let node = peer.node;
     let link = LinkConnection { cluster, node, protocol, connection: connection.clone() };
     state.telemetry.links.register(link);
     let answering = crate::queries::serve(state.clone(), connection.clone(), peer.cluster.clone());

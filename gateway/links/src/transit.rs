@@ -186,7 +186,8 @@ fn log_changes(replica: &ClusterReplica, before: &TransitPlan, now: &TransitPlan
         let via = path.split_last().map_or(&[][..], |(_, via)| via);
         format!("{} via {}", replica.cluster_name(to), names(replica, via).join(", "))
     };
-    let (new, gone) = (summarize(&new, describe), summarize(&gone, |&to| replica.cluster_name(to)));
+    let new = summarize(&new, describe);
+    let gone = summarize(&gone, |&to| replica.cluster_name(to));
     tracing::info!(reached, new, gone, "transit routes changed");
 }
 

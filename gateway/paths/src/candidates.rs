@@ -98,7 +98,8 @@ impl CandidateSet {
         self.meters.retain(|id, _| known.contains(id));
         let responds = |id| self.meters.get(id).is_some_and(|meter| meter.is_responsive(now));
         let working = || all.iter().filter(|path| path.is_usable && responds(&path.id));
-        let (tier, mut taken) = (working().map(LinkPathCandidate::tier).min(), BTreeSet::new());
+        let tier = working().map(LinkPathCandidate::tier).min();
+        let mut taken = BTreeSet::new();
         let is_first_address = |id: &LinkPathId| match id.route {
             LinkPathRoute::Udp { port, .. } => taken.insert((id.node, port)),
             _ => taken.insert((id.node, 0)),

@@ -145,13 +145,15 @@ impl PathMeter {
     pub(crate) fn measure(&self, since: Instant, now: Instant) -> Option<PathQuality> {
         let start = self.samples.partition_point(|sample| sample.answered_at <= since).max(1);
         let count = u32::try_from(self.samples.len().checked_sub(start)?).ok()?;
-        let (first, last) = (&self.samples[start - 1], self.samples.back()?);
+        let first = &self.samples[start - 1];
+        let last = self.samples.back()?;
         let mean = |of: fn(&MeterSample) -> Duration| {
             self.samples.range(start..).map(of).sum::<Duration>().checked_div(count)
         };
         let sent = packets_between(&first.probe, &last.probe);
         let lost = u64::try_from(last.lost - first.lost).unwrap_or(0).min(sent);
-        let (before, after) = (first.probe.counts, last.probe.counts);
+        let before = first.probe.counts;
+        let after = last.probe.counts;
         // rate limits drop large packets first, so all losses count against the data
         let data = after.packets.saturating_sub(before.packets);
         let kept = 1000u64.saturating_sub(lost * 1000 / if data > 0 { data } else { sent.max(1) });

@@ -255,7 +255,8 @@ fn is_limited(found: &Degradation, current: &PathQuality) -> bool {
 
 /// The result of a trial, once it is known.
 fn has_passed(paths: &CandidateSet, found: &Degradation, trial: PathTrial) -> Option<bool> {
-    let (age, since) = (trial.age(paths.now), trial.midpoint(paths.now));
+    let age = trial.age(paths.now);
+    let since = trial.midpoint(paths.now);
     if age >= TRIAL_TIMEOUT {
         return Some(false);
     }

@@ -90,7 +90,8 @@ impl PathSelector {
         if is_settled {
             self.peak.record(now, traffic);
         }
-        let (paths, is_searching) = (&self.paths, self.search.is_some());
+        let paths = &self.paths;
+        let is_searching = self.search.is_some();
         let ends = |diversion: &mut PathDiversion| {
             !paths.working.contains(&diversion.to)
                 || !is_searching && diversion.poll(paths, traffic)
@@ -123,7 +124,8 @@ impl PathSelector {
 
     /// Starts with the busiest of the paths that are in use and look degraded.
     fn start_search(&mut self, traffic: u64) -> Option<PathSearch> {
-        let (paths, now) = (&self.paths, self.paths.now);
+        let paths = &self.paths;
+        let now = self.paths.now;
         self.backoff.expire(now, traffic);
         let degraded = paths.working.iter().filter_map(|&id| {
             let quality = paths.recent(id)?;
@@ -142,7 +144,8 @@ impl PathSelector {
             fault.map(|_| (id, quality))
         });
         let (path, quality) = degraded.max_by_key(|(_, quality)| quality.sent)?;
-        let (peak, known_cost) = (self.peak.get().unwrap_or(0), self.backoff.known_cost(now));
+        let peak = self.peak.get().unwrap_or(0);
+        let known_cost = self.backoff.known_cost(now);
         let is_due = self.backoff.on_fault(now, &quality, traffic);
         is_due.then(|| PathSearch::new(now, path, peak, known_cost))
     }
@@ -159,7 +162,8 @@ impl PathSelector {
     }
 
     fn divert(&mut self, found: Degradation, to: LinkPathId) {
-        let (paths, now) = (&self.paths, self.paths.now);
+        let paths = &self.paths;
+        let now = self.paths.now;
         // if a default path is fine, the idle ones probably are too
         let looks_fine = |id: &LinkPathId| {
             let is_fine = |quality: PathQuality| quality.is_clean() && !paths.is_too_long(&quality);

@@ -238,12 +238,14 @@ fn traffic_does_not_return_to_a_degraded_path_that_is_silent_for_some_seconds() 
 
 #[test]
 fn an_idle_link_is_tested_after_a_lasting_delay_and_not_after_a_stall() {
-    let (start, id) = (Instant::now(), LinkPathId { node: NodeId(1), route: udp(0) });
+    let start = Instant::now();
+    let id = LinkPathId { node: NodeId(1), route: udp(0) };
     let at = |millis| start + Duration::from_millis(millis);
     let mut selector = PathSelector::new(start);
     for (seq, delay) in (1u32..).zip([0, 0, 900, 0, 0, 200, 200]) {
         let sent = u64::from(seq) * 5000;
-        let (meter, now) = (selector.meter(id), at(sent + delay + 1));
+        let meter = selector.meter(id);
+        let now = at(sent + delay + 1);
         meter.on_probe(at(sent), seq.into(), SentCounts::default());
         meter.on_reply(now, seq.into(), ArrivalReport::new(seq, sent + delay));
         let path = LinkPathCandidate { id, is_preferred: false, is_usable: true };

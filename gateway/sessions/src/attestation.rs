@@ -115,7 +115,8 @@ async fn record_admission(
     by: &str,
     evidence: &str,
 ) -> Result<SpiffeId, RequestError> {
-    let (catalog, identity) = (replica.catalog(), admission.identity.clone());
+    let catalog = replica.catalog();
+    let identity = admission.identity.clone();
     let may_serve =
         admission.services.iter().all(|service| catalog.may_serve(&identity, service).is_ok());
     if may_serve && (attestors.has_seen(evidence) || replica.registry.status().leader.is_none()) {

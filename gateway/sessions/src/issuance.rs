@@ -31,7 +31,8 @@ pub(crate) async fn join(
             send_join_result(connection, out, join.request, &join.name(), issued).await
         }
         Some(ToGateway::Attest(attest)) => {
-            let (request, csr) = (attest.request, attest.csr.as_slice());
+            let request = attest.request;
+            let csr = attest.csr.as_slice();
             let issued = match check_evidence(&attest) {
                 Ok(()) if attest.method == Attest::KUBERNETES => {
                     issue(
@@ -72,7 +73,8 @@ async fn send_join_result(
         Ok(issued) => out.send(issued).await,
         Err(error) => {
             let refused = error.into_refusal(request);
-            let (remote, reason) = (connection.remote_address(), &refused.reason);
+            let remote = connection.remote_address();
+            let reason = &refused.reason;
             tracing::warn!(with, %remote, reason, "sidecar join refused: {}", refused.message);
             out.send(refused).await
         }
@@ -83,7 +85,8 @@ async fn send_join_result(
 fn check_evidence(attest: &Attest) -> Result<(), RequestError> {
     let refuse = |reason, message: String| Err(RequestError::new(reason, message));
     check_service_count(attest.services.len())?;
-    let (length, limit) = (attest.evidence.0.len(), Evidence::MAX_LEN);
+    let length = attest.evidence.0.len();
+    let limit = Evidence::MAX_LEN;
     match attest.method.as_str() {
         _ if length > limit => refuse(
             "evidence-too-long",
@@ -157,7 +160,8 @@ pub(crate) fn attach_response(
 ) -> Result<Attached, RequestError> {
     let probe_key =
         replica.probe_secret(workload).ok_or_else(|| RequestError::not_ready(replica.node.id()))?;
-    let (cid_keys, gateways) = (replica.cid_secrets(), addresses.reachable_gateways());
+    let cid_keys = replica.cid_secrets();
+    let gateways = addresses.reachable_gateways();
     Ok(Attached { request: attach.request, workload, cid_keys, probe_key, gateways })
 }
 

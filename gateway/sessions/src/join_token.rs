@@ -73,7 +73,8 @@ pub async fn redeem_token(
     token: &TokenRecord,
     user: TokenUser,
 ) -> Result<TokenKind, RequestError> {
-    let (id, now) = (token.id, causeway_runtime::clock::unix_now());
+    let id = token.id;
+    let now = causeway_runtime::clock::unix_now();
     let usable = token.check_for(user, now);
     if replica.catalog().used_by(id, user)
         || matches!(usable, Err(CommandRefusal::TokenUsedUp { .. }))
@@ -97,7 +98,8 @@ pub async fn redeem_token(
 }
 
 fn unknown_token(replica: &ClusterReplica, id: &[u8; 8]) -> RequestError {
-    let (text, cluster) = (token_id_text(id), &replica.node.cluster().name);
+    let text = token_id_text(id);
+    let cluster = &replica.node.cluster().name;
     let message = format!(
         "token {text} is not known to cluster {cluster}, or its secret is wrong: create a new one \
          with `causeway token create`"

@@ -173,7 +173,8 @@ mod tests {
     /// as fast as its throttles allow for a minute.
     #[test]
     fn a_busy_sidecar_is_never_throttled() {
-        let (start, mut limits) = (Instant::now(), SidecarRateLimits::new());
+        let start = Instant::now();
+        let mut limits = SidecarRateLimits::new();
         assert!(!limits.charge(start, &register(), 0));
         assert!(!limits.charge(start, &subscribe(), MAX_SUBSCRIPTIONS));
         assert!(!limits.charge(start, &watch(MAX_WATCHED), 0));
@@ -196,8 +197,10 @@ mod tests {
     #[test]
     fn each_message_kind_is_limited_to_its_rate() {
         let read_in_100_s = |message: ToGateway, new_subscriptions| {
-            let (start, mut limits) = (Instant::now(), SidecarRateLimits::new());
-            let (mut now, mut read) = (start, 0);
+            let start = Instant::now();
+            let mut limits = SidecarRateLimits::new();
+            let mut now = start;
+            let mut read = 0;
             while now < start + Duration::from_secs(100) {
                 limits.charge(now, &message, new_subscriptions);
                 read += 1;
@@ -218,7 +221,8 @@ mod tests {
 
     #[test]
     fn the_fifth_certificate_request_triggers_throttling() {
-        let (now, mut limits) = (Instant::now(), SidecarRateLimits::new());
+        let now = Instant::now();
+        let mut limits = SidecarRateLimits::new();
         let waits: Vec<bool> = (0..5).map(|_| limits.charge(now, &renew(), 0)).collect();
         assert_eq!(waits, [false, false, false, false, true]);
         assert_eq!(limits.resume_at(now), Some(now + SIGN_INTERVAL));

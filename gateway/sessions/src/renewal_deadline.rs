@@ -40,7 +40,8 @@ impl RenewalDeadline {
         if ago <= MAX_CLOCK_SKEW.as_secs() {
             return Ok(());
         }
-        let (remote, reason) = (self.connection.remote_address(), "certificate-expired");
+        let remote = self.connection.remote_address();
+        let reason = "certificate-expired";
         let message = format!(
             "the certificate of this connection expired {ago} s ago: reconnect with a valid one, \
              or join again"

@@ -74,7 +74,8 @@ async fn handle_connection<'a>(
 ) -> Result<Option<Box<SidecarSession<'a>>>, SidecarSessionError> {
     let opened = tokio::time::timeout(FRAME_TIMEOUT, connection.accept_bi()).await;
     let Ok(Ok((send, receive))) = opened else { return Ok(None) };
-    let (mut out, mut input) = (SidecarWriter(FrameWriter::new(send)), FrameReader::new(receive));
+    let mut out = SidecarWriter(FrameWriter::new(send));
+    let mut input = FrameReader::new(receive);
     let first = read_message(&mut input).await?;
     let Some(ToGateway::Hello(hello)) = first else {
         return Err(SidecarSessionError::Protocol("the first frame is not a hello".into()));

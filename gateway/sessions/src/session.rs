@@ -221,7 +221,8 @@ impl<'h> SidecarSession<'h> {
                 self.out.reply(attach.request, attached).await
             }
             ToGateway::Renew(renew) => {
-                let (deadline, identity) = (&self.renewal_deadline, &self.sidecar.identity);
+                let deadline = &self.renewal_deadline;
+                let identity = &self.sidecar.identity;
                 let issued = issuance::renew(
                     &self.state.replica,
                     &self.connection,
@@ -293,7 +294,8 @@ impl<'h> SidecarSession<'h> {
                 Ok(())
             }
             ToGateway::DryRuns(report) => {
-                let (catalog, identity) = (self.state.replica.catalog(), &self.sidecar.identity);
+                let catalog = self.state.replica.catalog();
+                let identity = &self.sidecar.identity;
                 let serves = |service: &ServiceName| match identity.role() {
                     SpiffeRole::Workload { namespace, .. } if service.is_workload_ports() => {
                         namespace == *service.namespace()
@@ -310,7 +312,8 @@ impl<'h> SidecarSession<'h> {
             }
             ToGateway::Exposed(exposed) => {
                 check_limit("exposed services", exposed.services.len(), MAX_SERVED)?;
-                let (catalog, identity) = (self.state.replica.catalog(), &self.sidecar.identity);
+                let catalog = self.state.replica.catalog();
+                let identity = &self.sidecar.identity;
                 let mut services = exposed.services;
                 services.retain(|service| catalog.may_serve(identity, service).is_ok());
                 self.state.workloads.set_exposed(workload, services);

@@ -205,7 +205,8 @@ async fn ask<M: Into<ToGateway>>(
 
 /// Joins with `key` and token 7.
 async fn join(gateway: &Fixture, key: &KeyPair) -> Result<(), String> {
-    let (token, csr) = (7_u64.to_be_bytes(), key.csr().unwrap());
+    let token = 7_u64.to_be_bytes();
+    let csr = key.csr().unwrap();
     let joins = |connection: &causeway_transport::Connection| {
         let bound = exporter(connection, EXPORTER_LABEL, b"").unwrap();
         Join { request: 1, token, proof: join_proof(&[7; 32], &bound, &csr), csr }
@@ -413,7 +414,8 @@ async fn a_burst_of_vip_requests_does_not_block_the_session() {
             .await;
     }
     sidecar.send(register(1_000)).await;
-    let (mut vips, mut registered) = (std::collections::BTreeSet::new(), false);
+    let mut vips = std::collections::BTreeSet::new();
+    let mut registered = false;
     let mut answered = std::collections::BTreeSet::new();
     while answered.len() < 200 || !registered {
         let heard = sidecar.receive(|message| match message {

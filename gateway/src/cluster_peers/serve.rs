@@ -49,7 +49,8 @@ pub(crate) async fn serve(
     let _admitted = state.forwarder.admit_control(connection.remote_address());
     state.addresses.record_remote_addr((None, caller.node), connection.remote_address());
     peers.handle_accepted(caller.node);
-    let (stop, deadline) = (state.tasks.token(), RenewalDeadline::new(connection));
+    let stop = state.tasks.token();
+    let deadline = RenewalDeadline::new(connection);
     loop {
         tokio::select! {
             stream = connection.accept_bi() => match stream {
@@ -221,7 +222,8 @@ async fn reply(
     receive: RecvStream,
 ) {
     let SiblingIdentity { node, role } = caller;
-    let (mut writer, mut reader) = (FrameWriter::new(send), FrameReader::new(receive));
+    let mut writer = FrameWriter::new(send);
+    let mut reader = FrameReader::new(receive);
     let Ok(Ok(Some(message))) =
         tokio::time::timeout(REQUEST_TIMEOUT, reader.next::<PeerMessage>()).await
     else {

@@ -55,7 +55,8 @@ fn candidates(
     siblings: &SiblingGateways,
     now: Instant,
 ) -> Vec<VoterCandidate> {
-    let (catalog, own) = (replica.catalog(), replica.node.id());
+    let catalog = replica.catalog();
+    let own = replica.node.id();
     let statuses = siblings.read();
     let candidate = |facts: &GatewayFacts| {
         let last_status = statuses.get(now, facts.node).map(|(status, _)| status);

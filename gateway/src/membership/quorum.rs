@@ -12,7 +12,8 @@ const WARN_AFTER: Duration = Duration::from_secs(5);
 /// Logs when quorum is lost and regained, until shutdown.
 pub(crate) async fn monitor(state: GatewayState) {
     let stop = state.tasks.token();
-    let (mut since, mut warned) = (None::<Instant>, false);
+    let mut since = None::<Instant>;
+    let mut warned = false;
     loop {
         tokio::select! {
             () = next_tick(POLL_INTERVAL) => {}
@@ -41,7 +42,8 @@ pub(crate) async fn monitor(state: GatewayState) {
 
 /// Describes the unresponsive voters if the rest are not a majority.
 fn missing(replica: &ClusterReplica, siblings: &SiblingGateways, now: Instant) -> Option<String> {
-    let (voters, own) = (replica.registry.status().voters, replica.node.id());
+    let voters = replica.registry.status().voters;
+    let own = replica.node.id();
     let statuses = siblings.read();
     let is_unresponsive = |node: &NodeId| *node != own && statuses.dead_for(now, *node).is_some();
     let missing: Vec<NodeId> = voters.iter().copied().filter(is_unresponsive).collect();

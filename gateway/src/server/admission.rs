@@ -98,7 +98,8 @@ impl<'a> HandshakeAdmission<'a> {
                     () = std::future::ready(()) => break,
                 }
             }
-            let (admitted, waiting) = (self.admit(), self.queue.len());
+            let admitted = self.admit();
+            let waiting = self.queue.len();
             self.state.metrics.handshakes_waiting.set(waiting.try_into().unwrap_or(i64::MAX));
             if admitted.is_some() {
                 self.untrimmed += 1;
@@ -129,7 +130,8 @@ impl<'a> HandshakeAdmission<'a> {
     }
 
     fn handle_arrival(&mut self, incoming: Incoming) {
-        let (from, open) = (incoming.remote_address(), self.state.endpoint.open_connections());
+        let from = incoming.remote_address();
+        let open = self.state.endpoint.open_connections();
         let class = match self.state.forwarder.source_class(from) {
             Some(SourceClass::Workload(_)) => HandshakeClass::Sidecar,
             Some(_) => HandshakeClass::Gateway,
@@ -160,7 +162,8 @@ impl<'a> HandshakeAdmission<'a> {
     }
 
     fn last_admitted_class(&mut self, now: Instant) -> HandshakeClass {
-        let (replica, is_burst) = (&self.state.replica, self.queue.len() > BURST_LENGTH);
+        let replica = &self.state.replica;
+        let is_burst = self.queue.len() > BURST_LENGTH;
         let is_registry_busy = if replica.registry.status().leader.is_some() {
             self.leader_seen_at = now;
             replica.pending_proposals() > MAX_PENDING_WRITES

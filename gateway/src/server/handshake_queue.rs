@@ -105,7 +105,8 @@ mod tests {
 
     #[test]
     fn a_flood_from_one_sidecar_does_not_displace_other_known_clients() {
-        let (mut queue, now) = (HandshakeQueue::new(), Instant::now());
+        let mut queue = HandshakeQueue::new();
+        let now = Instant::now();
         let mut queued = 0;
         for _ in 0..10_000 {
             if offer(&mut queue, now, 1, Sidecar) {
@@ -121,7 +122,8 @@ mod tests {
 
     #[test]
     fn attempts_expire_in_every_class() {
-        let (mut queue, now) = (HandshakeQueue::new(), Instant::now());
+        let mut queue = HandshakeQueue::new();
+        let now = Instant::now();
         offer(&mut queue, now, 1, Unknown);
         offer(&mut queue, now, 2, Sidecar);
         offer(&mut queue, now + MAX_WAIT / 2, 3, Gateway);

@@ -103,7 +103,8 @@ impl CachedAttestor {
             }
             AttestorKeys::Certificates(_) => return None,
         };
-        let (state, uri) = (published.current(), published.uri());
+        let state = published.current();
+        let uri = published.uri();
         match &state.last_error {
             Some(cause) => {
                 Some((format!("cannot fetch the keys from {uri}: {cause}"), state.loaded))
@@ -250,7 +251,8 @@ impl AttestorCache {
 
     /// Records that `evidence` admitted a workload.
     pub fn mark_seen(&self, evidence: &str) {
-        let (mut seen, hash) = (self.seen.lock(), evidence_hash(evidence));
+        let mut seen = self.seen.lock();
+        let hash = evidence_hash(evidence);
         if seen.contains(&hash) {
             return;
         }

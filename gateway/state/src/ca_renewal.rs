@@ -28,7 +28,8 @@ pub async fn run(replica: Arc<ClusterReplica>) {
 }
 
 async fn announce_lifetime(replica: &ClusterReplica) {
-    let (settings, mut is_logged) = (replica.node.ca_settings(), false);
+    let settings = replica.node.ca_settings();
+    let mut is_logged = false;
     let wanted = settings.workload_lifetime.max(settings.gateway_lifetime).as_secs();
     while wanted > replica.longest_lifetime().as_secs() {
         if let Err(error) = replica.propose(ACTOR, AllowLifetime { secs: wanted }).await
@@ -41,7 +42,8 @@ async fn announce_lifetime(replica: &ClusterReplica) {
 }
 
 async fn follow(replica: &ClusterReplica, files: &CaFiles) {
-    let (mut has_failed, mut named_since) = (false, Instant::now());
+    let mut has_failed = false;
+    let mut named_since = Instant::now();
     loop {
         let result = reconcile(replica, &mut named_since).await;
         // The key and the certificate may be written one after the other.
@@ -176,7 +178,8 @@ mod tests {
     async fn a_replica_that_is_catching_up_does_not_revoke_the_signer() {
         for has_rotated in [false, true] {
             let gateway = Fixture::start().await;
-            let (replica, local) = (&gateway.state.replica, gateway.state.replica.catalog());
+            let replica = &gateway.state.replica;
+            let local = gateway.state.replica.catalog();
             if has_rotated {
                 let unnamed = StageRoot {
                     root_der: vec![1],

@@ -101,7 +101,8 @@ pub async fn start_rotation(
     if let Some(files) = replica.node.ca_files() {
         return Err(RotateCaError::FromFiles(files.path().to_owned()));
     }
-    let (domain, now) = (&replica.node.cluster().trust_domain, SystemTime::now());
+    let domain = &replica.node.cluster().trust_domain;
+    let now = SystemTime::now();
     let ca = match own {
         Some(own) => own.for_trust_domain(domain, now)?,
         None => ClusterCa::create(domain, now)?,
@@ -190,7 +191,8 @@ fn is_only_active_root_used(ca: &CaState, in_use: &BTreeSet<RootId>) -> bool {
 /// Advances rotations until shutdown.
 pub async fn run(state: GatewayState) {
     let stop = state.tasks.token();
-    let (mut announced, mut unused) = (SettleTimer::default(), SettleTimer::default());
+    let mut announced = SettleTimer::default();
+    let mut unused = SettleTimer::default();
     loop {
         tokio::select! {
             () = next_tick(POLL_INTERVAL) => {}
@@ -204,7 +206,8 @@ pub async fn run(state: GatewayState) {
             continue;
         };
         let blockers = rotation_blockers(&state.status, &catalog, Instant::now());
-        let (now, ready) = (Instant::now(), blockers.is_empty());
+        let now = Instant::now();
+        let ready = blockers.is_empty();
         let stepped = match &ca.staged {
             Some(staged) if announced.observe(now, ready) => {
                 tracing::info!(

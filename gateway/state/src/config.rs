@@ -127,7 +127,8 @@ fn join_token(
     settings: &GatewaySettings,
     has_joined: bool,
 ) -> Option<JoinToken> {
-    let (given, file) = (settings.join.as_ref(), settings.join_file.as_deref());
+    let given = settings.join.as_ref();
+    let file = settings.join_file.as_deref();
     if given.is_some() && file.is_some() {
         top.reject("join-file", "set either join or join-file, not both");
         return None;
@@ -169,7 +170,8 @@ fn parse_token(text: &str) -> Result<JoinToken, String> {
 }
 
 fn check_limits(top: &ConfigSection, settings: &GatewaySettings) {
-    let (listen, threads) = (&settings.listen, settings.forwarder.threads);
+    let listen = &settings.listen;
+    let threads = settings.forwarder.threads;
     if listen.len() > MAX_LISTENERS {
         top.reject(
             "listen",
@@ -268,7 +270,8 @@ mod tests {
     #[test]
     fn a_gateway_that_has_joined_needs_no_token() {
         let dir = tempfile::tempdir().unwrap();
-        let (data, missing) = (dir.path().join("data"), dir.path().join("token"));
+        let data = dir.path().join("data");
+        let missing = dir.path().join("token");
         let load = |join: Option<&str>, file: Option<&Path>| {
             let options = SettingFlags::default()
                 .with("cluster", "iad")

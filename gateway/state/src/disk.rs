@@ -35,7 +35,8 @@ const CRITICAL_SPACE_BYTES: u64 = 32 << 20;
 /// # Errors
 /// A step failed. The error names the directory, the cause and a remedy.
 pub fn check_writable(dir: &Path) -> Result<Duration, DiskError> {
-    let (path, started) = (dir.join(PROBE_FILE), Instant::now());
+    let path = dir.join(PROBE_FILE);
+    let started = Instant::now();
     let write = || {
         let mut options = OpenOptions::new();
         options.write(true).create(true).truncate(true).mode(0o600);
@@ -241,7 +242,8 @@ mod tests {
     async fn a_gateway_is_not_ready_while_its_disk_cannot_be_written() {
         let dir = tempfile::tempdir().unwrap();
         let data = dir.path().join("data");
-        let (watch, readiness) = (Arc::new(DiskMonitor::new(vec![data.clone()])), Readiness::new());
+        let watch = Arc::new(DiskMonitor::new(vec![data.clone()]));
+        let readiness = Readiness::new();
         let stop = CancellationToken::new();
         let kept = tokio::spawn(watch.clone().run(readiness.clone(), stop.clone()));
         let until = async |ready: bool| {

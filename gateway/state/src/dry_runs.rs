@@ -244,7 +244,8 @@ mod tests {
         let both = [refusal("pay.shop", Some(("a", 0))), refusal("db.shop", Some(("b", 0)))];
         world.report(5, &both);
         world.report(10, &both);
-        let (pay, db) = (("pay.shop".to_owned(), 2), ("db.shop".to_owned(), 2));
+        let pay = ("pay.shop".to_owned(), 2);
+        let db = ("db.shop".to_owned(), 2);
         assert_eq!(world.counted(), [db.clone(), pay]);
         // A namespace-wide policy resets both services. Refusals from before it was set do not
         // count.

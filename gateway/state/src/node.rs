@@ -235,8 +235,10 @@ impl LocalNode {
         let facts = facts(file.node);
         let incarnation = files.next_incarnation(causeway_runtime::clock::unix_now_ms())?;
         let svid = SvidSource::new(svid);
-        let (listen, transport) = (listen.to_vec(), config.transport.clone());
-        let (name, seal_key_file) = (config.name.clone(), config.seal_key_file.clone());
+        let listen = listen.to_vec();
+        let transport = config.transport.clone();
+        let name = config.name.clone();
+        let seal_key_file = config.seal_key_file.clone();
         let ca_files = CaFiles::new(&config.ca);
         if let Some(given) = &ca_files {
             // Needed at once if the registry's CA has expired. `ca_renewal` reports any error.
@@ -267,7 +269,8 @@ impl LocalNode {
     pub async fn find_occupant(&self) -> Option<AddressOccupant> {
         let addrs = self.addresses();
         let own = Some(&self.cluster().trust_domain);
-        let (listen, settings) = (&self.0.listen, &self.0.transport);
+        let listen = &self.0.listen;
+        let settings = &self.0.transport;
         find_occupant(OccupantQuery { addrs: &addrs, listen, own, settings }).await
     }
 

@@ -10,7 +10,8 @@ pub const REASON: &str = "protocol-differs";
 /// protocol detection, so HTTP and gRPC match them.
 pub fn differences(service: &ServiceName, claimed: &PortSet, declared: &PortSet) -> Vec<String> {
     let clause = |port: ServicePort| {
-        let (claimed, declared) = (port.protocol, declared.protocol(port.key())?);
+        let claimed = port.protocol;
+        let declared = declared.protocol(port.key())?;
         let fits = claimed == declared || (declared == Protocol::Tcp && claimed.may_carry_http());
         let port = port.port;
         (!fits).then(|| {

@@ -133,7 +133,8 @@ fn write_data_dir(
         return Err(StoreError::NotInitialised.into());
     };
     let ring = SealKeyRing::open(&backup.trust_domain, &cluster.ca, keys).ok_or_else(|| {
-        let (path, cause) = (seal_key_file.to_owned(), IdentityError::Unseal.to_string());
+        let path = seal_key_file.to_owned();
+        let cause = IdentityError::Unseal.to_string();
         RestoreError::WrongKey { path, cluster: backup.cluster.clone(), cause }
     })?;
     let node = NodeId(rand::random::<u64>().max(1));

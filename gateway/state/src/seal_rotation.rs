@@ -49,7 +49,8 @@ async fn distribute(
     peers: &ClusterPeers,
     key: &SealKey,
 ) -> Result<Vec<NodeId>, RequestError> {
-    let (copy, others) = (SealKeyCopy { key: key.to_hex().to_string() }, other_signers(replica));
+    let copy = SealKeyCopy { key: key.to_hex().to_string() };
+    let others = other_signers(replica);
     store(replica, &copy).await?;
     let requests =
         others.iter().map(|node| peers.request(*node, copy.clone().into(), REQUEST_TIMEOUT));
@@ -91,7 +92,8 @@ pub async fn run(replica: Arc<ClusterReplica>, peers: ClusterPeers) {
     fn rotation(catalog: &Catalog) -> Option<&SealRotation> {
         catalog.cluster()?.ca.seal_rotation.as_ref()
     }
-    let (mut registry, mut done) = (replica.registry.watch(), None);
+    let mut registry = replica.registry.watch();
+    let mut done = None;
     while registry.wait_for(|catalog| rotation(catalog) != done.as_ref()).await.is_ok() {
         let catalog = replica.catalog();
         let Ok((_, ring)) = replica.open_seal(&catalog) else {

@@ -189,7 +189,8 @@ pub async fn exchange(
     let lost = |cause: String| RaftCallError::Unreachable(cause);
     let (send, receive) =
         connection.open_bi().await.map_err(|error| lost(close_reason_text(&error)))?;
-    let (mut writer, mut reader) = (FrameWriter::new(send), FrameReader::new(receive));
+    let mut writer = FrameWriter::new(send);
+    let mut reader = FrameReader::new(receive);
     writer.send(&message).await.map_err(|error| lost(error.to_string()))?;
     let _ = writer.finish();
     match reader.next::<PeerMessage>().await {

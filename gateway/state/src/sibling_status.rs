@@ -170,7 +170,8 @@ mod tests {
     fn an_unresponsive_sibling_is_dead_and_blocks_nothing() {
         let start = Instant::now();
         let at = |ms: u64| start + Duration::from_millis(ms);
-        let (mut siblings, none) = (SiblingStatuses::new(start), BTreeSet::new());
+        let mut siblings = SiblingStatuses::new(start);
+        let none = BTreeSet::new();
         assert_eq!(siblings.dead_for(at(1_999), NodeId(2)), None, "it has not had its time yet");
         assert_eq!(siblings.dead_for(at(2_000), NodeId(2)), Some(Duration::from_secs(2)));
         siblings.handle_status(at(2_500), NodeId(2), status(5, Some(4), 1, &[1, 2]));

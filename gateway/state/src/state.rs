@@ -133,7 +133,8 @@ impl GatewayState {
         tasks: Tasks,
         drain: Drain,
     ) -> Self {
-        let (metrics, drain) = (Arc::new(SessionMetrics::default()), Arc::new(drain));
+        let metrics = Arc::new(SessionMetrics::default());
+        let drain = Arc::new(drain);
         let replica = Arc::new(ClusterReplica::new(node, registry));
         let changes = Arc::new(ChangeFeed::new(replica.clone()));
         let links = Arc::new(LinkTable::new(replica.clone(), changes.clone()));

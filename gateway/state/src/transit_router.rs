@@ -335,8 +335,9 @@ mod tests {
     #[test]
     fn direct_status_is_tracked_per_gateway() {
         let transit = TransitRouter::new(cluster(1));
-        let (start, peer, other) =
-            (Instant::now(), (cluster(2), NodeId(7)), (cluster(2), NodeId(8)));
+        let start = Instant::now();
+        let peer = (cluster(2), NodeId(7));
+        let other = (cluster(2), NodeId(8));
         let at = |secs| start + Duration::from_secs(secs);
         let status = |now, gateway| {
             let status = transit.direct_status(now, gateway);

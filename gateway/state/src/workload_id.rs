@@ -43,7 +43,8 @@ mod tests {
         let [a, b]: [SpiffeId; 2] =
             ["spiffe://iad.mesh/ns/shop/sa/a", "spiffe://iad.mesh/ns/shop/sa/b"]
                 .map(|id| id.parse().unwrap());
-        let (old, new) = ([1; 32], [2; 32]);
+        let old = [1; 32];
+        let new = [2; 32];
         for random in [0, 1, u64::MAX, 0x0123_4567_89ab_cdef] {
             let id = mint(&old, &a, random);
             assert!(was_minted_for([&new, &old], &a, id));

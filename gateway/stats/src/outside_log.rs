@@ -71,7 +71,8 @@ mod tests {
     fn a_crawler_leaves_room_for_others_and_expires() {
         let counts = OutsideCounts { connections: 1, ..OutsideCounts::default() };
         let rows = (0..2000).map(|port| (OutsideHost { host: "a".into(), port }, counts)).collect();
-        let (mut log, report) = (OutsideLog::default(), OutsideReport { rows, omitted: 0 });
+        let mut log = OutsideLog::default();
+        let report = OutsideReport { rows, omitted: 0 };
         for (now, caller) in [(0, "spiffe://a/crawler"), (1, "spiffe://a/web")] {
             log.add(now, &caller.parse().unwrap(), &report);
         }

@@ -57,7 +57,8 @@ impl CountSum {
             *bucket = bucket.saturating_add(count);
         }
         while !bytes.is_empty() {
-            let (count, reason) = (take_varint(&mut bytes), take_prefixed(&mut bytes));
+            let count = take_varint(&mut bytes);
+            let reason = take_prefixed(&mut bytes);
             self.plain.add_failure(&String::from_utf8_lossy(reason), count, "");
         }
     }
@@ -80,7 +81,8 @@ pub(crate) fn put_varint(bytes: &mut Vec<u8>, mut value: u64) {
 }
 
 pub(crate) fn take_varint(bytes: &mut &[u8]) -> u64 {
-    let (mut value, mut shift) = (0, 0);
+    let mut value = 0;
+    let mut shift = 0;
     while let Some(&byte) = bytes.split_off_first() {
         value |= u64::from(byte & 0x7f).unbounded_shl(shift);
         shift += 7;
@@ -115,7 +117,8 @@ mod tests {
                 draws += 1;
                 mix(draws) >> (mix(!draws) % 64)
             };
-            let (mut sum, mut expected) = (CountSum::default(), TrafficCounts::default());
+            let mut sum = CountSum::default();
+            let mut expected = TrafficCounts::default();
             for _ in 0..seed % 6 {
                 let mut counts = TrafficCounts::default();
                 totals(&mut counts).into_iter().for_each(|total| *total = number());

@@ -98,7 +98,8 @@ impl CountSeries {
     /// Adds `counts` to the interval that begins at `start`.
     pub(crate) fn add(&mut self, start: u64, counts: &TrafficCounts) {
         if let Some((at, mut done)) = self.latest.take_if(|(at, _)| *at < start) {
-            let (packed, used) = (pack(&mut done), self.finished.len());
+            let packed = pack(&mut done);
+            let used = self.finished.len();
             if used + MAX_HEADER + packed.len() > self.finished.capacity() {
                 // doubling would waste up to half
                 self.finished.reserve_exact(MAX_HEADER + packed.len() + used / 8);
@@ -114,7 +115,8 @@ impl CountSeries {
 
     /// Drops the intervals that begin before `oldest`.
     pub(crate) fn expire(&mut self, oldest: u64) {
-        let (mut rest, mut kept) = (self.finished.as_slice(), self.finished.len());
+        let mut rest = self.finished.as_slice();
+        let mut kept = self.finished.len();
         while take_interval(&mut rest).is_some_and(|(at, _)| at < oldest) {
             kept = rest.len();
         }
@@ -135,7 +137,8 @@ impl CountSeries {
     }
 
     fn finished_in(&self, span: &Span) -> impl Iterator<Item = (u64, &[u8])> {
-        let (mut rest, starts) = (self.finished.as_slice(), span.included());
+        let mut rest = self.finished.as_slice();
+        let starts = span.included();
         let all = std::iter::from_fn(move || take_interval(&mut rest));
         all.filter(move |(at, _)| starts.contains(at))
     }

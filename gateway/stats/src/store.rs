@@ -221,7 +221,9 @@ impl TrafficStore {
         self.expire(now);
         let (edge, endpoint) = self.keys(reporter, row);
         let counts = without_examples(&row.counts);
-        let (owners, limits, side) = (&mut self.series_by_owner, self.limits, row.key.side);
+        let owners = &mut self.series_by_owner;
+        let limits = self.limits;
+        let side = row.key.side;
         let mut is_dropped = false;
         if let Some(key) = edge {
             match tracked(&mut self.edges, owners, limits, key, reporter.identity, side) {
@@ -289,7 +291,8 @@ impl TrafficStore {
     }
 
     fn keys(&self, by: Reporter<'_>, row: &TrafficRow) -> (Option<EdgeKey>, Option<EndpointKey>) {
-        let (key, own) = (&row.key, self.cluster);
+        let key = &row.key;
+        let own = self.cluster;
         let edge = |cluster, caller: &SpiffeId, caller_cluster| EdgeKey {
             service: key.service.clone(),
             cluster,
@@ -351,7 +354,8 @@ impl TrafficStore {
         limit: usize,
         sums: &mut Vec<SummedEdge>,
     ) -> Option<EdgeKey> {
-        let (from, mut last) = (after.map_or(Bound::Unbounded, Bound::Excluded), None);
+        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let mut last = None;
         for (key, edge) in self.edges.range::<EdgeKey, _>((from, Bound::Unbounded)).take(limit) {
             sums.extend(edge.sum(span).map(|sum| (key.clone(), edge.side, sum)));
             last = Some(key);

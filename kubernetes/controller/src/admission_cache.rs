@@ -93,8 +93,8 @@ impl AdmissionCache {
     /// The settings of a namespace. `None` if it is new and the API server is too slow to tell.
     pub(crate) async fn namespace(&self, client: &Client, name: &str) -> Option<NamespaceSettings> {
         let key = ObjectKey::new("", name);
-        let (mut cached, api) =
-            (self.namespaces.subscribe(), Api::<Namespace>::all(client.clone()));
+        let mut cached = self.namespaces.subscribe();
+        let api = Api::<Namespace>::all(client.clone());
         let watched =
             async { cached.wait_for(|all| all.contains_key(&key)).await.ok()?.get(&key).cloned() };
         tokio::select! {
@@ -108,7 +108,8 @@ impl AdmissionCache {
     /// The ports of `pod` that serve an admission webhook. The API server has no sidecar, so they
     /// are not captured.
     pub(crate) fn webhook_ports(&self, pod: &Value, namespace: &str) -> Vec<u16> {
-        let (mutating, validating) = (self.mutating.borrow(), self.validating.borrow());
+        let mutating = self.mutating.borrow();
+        let validating = self.validating.borrow();
         let services = self.services.borrow();
         let target = |webhook: &ServiceReference| {
             let key = ObjectKey::new(&webhook.namespace, &webhook.name);
@@ -122,8 +123,8 @@ impl AdmissionCache {
 /// Readiness does not wait for this kind, because its CRD may be missing.
 async fn follow_egress(client: Client, cache: CachedKind<CachedEgressPolicy>) {
     let api = Api::<DynamicObject>::all_with(client, &EGRESS_POLICY.resource());
-    let (mut events, mut list) =
-        (watcher(api, watch_config()).backoff(watch_backoff()).boxed(), ListTracker::default());
+    let mut events = watcher(api, watch_config()).backoff(watch_backoff()).boxed();
+    let mut list = ListTracker::default();
     while let Some(event) = events.next().await {
         let Ok(event) = event else { continue };
         let policy = |object: DynamicObject| CachedEgressPolicy {

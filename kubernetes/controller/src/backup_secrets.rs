@@ -157,7 +157,8 @@ pub(crate) mod tests {
     async fn a_backup_is_complete_after_every_request_of_two_writers() {
         let backups = [0, 1, 2].map(|byte| vec![byte; 2 * PART_BYTES + 1]);
         for seed in 0..100 {
-            let (server, mut rng) = (Arc::new(TestSecrets::default()), StdRng::seed_from_u64(seed));
+            let server = Arc::new(TestSecrets::default());
+            let mut rng = StdRng::seed_from_u64(seed);
             let reader = server.store(None).await;
             assert!(store(reader.clone(), backups[0].clone()).await);
             let mut writers = Vec::new();

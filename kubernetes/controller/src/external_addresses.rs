@@ -107,7 +107,8 @@ impl ExternalAddresses {
         if self.exposure == GatewayExposure::None {
             return;
         }
-        let (mut is_missing, mut failed) = (false, false);
+        let mut is_missing = false;
+        let mut failed = false;
         loop {
             match self.addresses().await {
                 Ok(link) => {

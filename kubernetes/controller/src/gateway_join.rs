@@ -106,7 +106,8 @@ mod tests {
 
     #[test]
     fn token_reviews_are_rate_limited() {
-        let (rate, now) = (JoinRateLimit::default(), Instant::now());
+        let rate = JoinRateLimit::default();
+        let now = Instant::now();
         let most = MAX_WAIT.as_millis() / REVIEW_INTERVAL.as_millis();
         for n in 0..=u32::try_from(most).unwrap() {
             assert_eq!(rate.reserve(now), Some(now + REVIEW_INTERVAL * n));

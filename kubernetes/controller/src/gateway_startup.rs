@@ -147,7 +147,8 @@ async fn attempt(
     prepare: &PrepareConfig,
     external: &ExternalAddresses,
 ) -> Result<(), GatewayPrepareError> {
-    let (client, install) = (&external.client, &external.install);
+    let client = &external.client;
+    let install = &external.install;
     let secrets = SecretStore::new(client, install);
     let seal_key = seal_key::load(client, install, &prepare.data_dir).await?;
     let seal_file = prepare.run_dir.join(SEAL_KEY);

@@ -168,7 +168,8 @@ impl ImportReconciler {
             .get_opt(&name)
             .await?
             .filter(|service| !service.labels().contains_key(IMPORTED_LABEL));
-        let (mut ips, mut families) = (Vec::new(), Vec::new());
+        let mut ips = Vec::new();
+        let mut families = Vec::new();
         if taken.is_some() {
             let message = format!(
                 "a Service named {name} already exists: pods without sidecars cannot reach {} by \
@@ -307,7 +308,8 @@ impl Reconcile for ImportReconciler {
             }
         }
         for gone in &existing {
-            let (namespace, name) = (gone.namespace().unwrap_or_default(), gone.name_any());
+            let namespace = gone.namespace().unwrap_or_default();
+            let name = gone.name_any();
             let service = format!("{name}.{namespace}");
             // Keep imports that users created in advance.
             if !services.contains_key(&service) && gone.labels().contains_key(IMPORTED_LABEL) {
@@ -326,7 +328,8 @@ impl Reconcile for ImportReconciler {
         }
         // The remaining Services belong to imports that were removed or renamed.
         for key in derived {
-            let (namespace, name) = (&*key.namespace, &*key.name);
+            let namespace = &*key.namespace;
+            let name = &*key.name;
             let services = Api::<Service>::namespaced(self.client.clone(), namespace);
             services.delete(name, &DeleteParams::default()).await?;
             tracing::info!(namespace, name, "deleted the Service of a removed import");

@@ -50,15 +50,19 @@ pub(crate) async fn run(
     mut declared: watch::Receiver<DeclaredSnapshot>,
     writes: watch::Sender<Arc<PendingWrites>>,
 ) {
-    let (mut objects, mut index) = (IngressObjects::new(), RouteIndex::default());
-    let (mut events, mut sent, mut has_warned) = (objects.watch(&client), None, false);
+    let mut objects = IngressObjects::new();
+    let mut index = RouteIndex::default();
+    let mut events = objects.watch(&client);
+    let mut sent = None;
+    let mut has_warned = false;
     let [mut next, mut earliest, mut heartbeat] = [Instant::now(); 3];
     loop {
         tokio::select! {
             Some(update) = events.next() => update(&mut objects),
             Ok(()) = declared.changed() => objects.declared = declared.borrow().clone(),
             () = sleep_until(next), if objects.is_complete() => {
-                let (began, now) = (Instant::now(), format!("{:.0}", Timestamp::now()));
+                let began = Instant::now();
+                let now = format!("{:.0}", Timestamp::now());
                 let plan = IngressPlan::new(&mut objects, &mut index, &now);
                 // planning takes at most a third of the time
                 earliest = Instant::now() + 2 * began.elapsed();

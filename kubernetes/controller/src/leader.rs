@@ -150,7 +150,8 @@ async fn reconcile_every(
                 clock.sleep(interval).await;
             }
             Err(error) => {
-                let (failures, cause) = (failures.get_or_insert_default(), with_causes(&error));
+                let failures = failures.get_or_insert_default();
+                let cause = with_causes(&error);
                 if failures.should_log(&cause) {
                     tracing::warn!("cannot update {what}, retrying: {cause}");
                 }

@@ -89,7 +89,8 @@ mod tests {
 
     #[test]
     fn a_relist_removes_objects_only_at_its_end() {
-        let (mut list, mut cache) = (ListTracker::default(), BTreeMap::new());
+        let mut list = ListTracker::default();
+        let mut cache = BTreeMap::new();
         for (event, expected) in [
             (Event::Init, ""),
             (Event::InitApply(service("a")), "a"),

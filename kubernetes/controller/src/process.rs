@@ -75,8 +75,10 @@ impl Installation {
         let client = crate::api_client::connect()
             .await
             .map_err(|error| ControllerError::Client(Box::new(error)))?;
-        let (exposure, host_port) = (self.exposure, self.host_port);
-        let (node, node_address) = (self.node.clone(), self.node_address);
+        let exposure = self.exposure;
+        let host_port = self.host_port;
+        let node = self.node.clone();
+        let node_address = self.node_address;
         Ok(ExternalAddresses { client, install, exposure, node, host_port, node_address })
     }
 
@@ -107,7 +109,8 @@ pub fn agent(ip: IpAddr, log: Option<&str>, log_format: LogFormat) -> Result<(),
     init_logs(log, log_format)?;
     let signal = shutdown_signal()?;
     control_runtime(1).map_err(ControllerError::Runtime)?.block_on(async {
-        let (listener, tasks) = (node_agent::bind(ip)?, Tasks::new());
+        let listener = node_agent::bind(ip)?;
+        let tasks = Tasks::new();
         tokio::select! {
             served = node_agent::serve(listener, &tasks) => Ok(served?),
             name = signal => {
@@ -129,7 +132,8 @@ pub fn run(
 ) -> Result<(), ControllerError> {
     let signal = shutdown_signal()?;
     installation.init_runtime()?.block_on(async {
-        let (tasks, readiness) = (Tasks::new(), Readiness::new());
+        let tasks = Tasks::new();
+        let readiness = Readiness::new();
         let telemetry = TelemetryServer::bind(
             all_addresses(TELEMETRY_PORT),
             Metrics::new(),
@@ -171,11 +175,12 @@ async fn start(
 ) -> Result<(), ControllerError> {
     let seal_key_file = gateway_startup::seal_key::file_beside(&config.context);
     let admin = GatewayAdminApi::new(config.context.clone());
-    let (assigned, pinned) =
-        (readiness.block("service assignments"), readiness.block("the gateway's address"));
+    let assigned = readiness.block("service assignments");
+    let pinned = readiness.block("the gateway's address");
     let certified = readiness.block("the webhook's certificate");
     let settled = readiness.block("the registry's voters");
-    let (client, install) = (external.client.clone(), external.install.clone());
+    let client = external.client.clone();
+    let install = external.install.clone();
     if let Some(file) = config.token_file {
         let refresh = token_refresh::run(client.clone(), install.clone(), config.context, file);
         spawn_until_stopped(&tasks, "join token", refresh);

@@ -89,7 +89,9 @@ mod tests {
             };
             has_all_voters(&all.iter().map(one).collect::<Vec<_>>())
         };
-        let (own, other, dead) = (None, Some(true), Some(false));
+        let own = None;
+        let other = Some(true);
+        let dead = Some(false);
         assert!(of(&[("leader", own)]));
         assert!(of(&[("leader", own), ("learner", other)]));
         assert!(of(&[("voter", own), ("leader", other), ("voter", other)]));

@@ -308,11 +308,13 @@ impl ResourceReconciler {
 
     async fn apply_objects(&mut self) -> Result<(), ReconcileError> {
         let mut claims: BTreeMap<DocumentId, KubeObjectId> = BTreeMap::new();
-        let (mut documents, mut outcomes) = (Vec::new(), Vec::new());
+        let mut documents = Vec::new();
+        let mut outcomes = Vec::new();
         let now = Instant::now();
         for (id, stored) in &self.objects {
             let source = &SOURCES[id.0];
-            let (document, is_due) = (document_id(source, &stored.object), stored.due <= now);
+            let document = document_id(source, &stored.object);
+            let is_due = stored.due <= now;
             let Some(object) = stored.resolved(source) else {
                 // Keep what the previous leader applied until the route is resolved.
                 claims.entry(document).or_insert_with(|| id.clone());
@@ -446,7 +448,8 @@ impl ResourceReconciler {
         else {
             return Ok(true);
         };
-        let (name, resource) = (object.name_any(), source.resource());
+        let name = object.name_any();
+        let resource = source.resource();
         if let Some(rejection) = &outcome.rejection {
             tracing::warn!(
                 kind = source.kind,
@@ -483,7 +486,8 @@ impl ResourceReconciler {
         if gone.is_empty() {
             return Ok(());
         }
-        let (mut kept, mut refusal) = (BTreeSet::new(), None);
+        let mut kept = BTreeSet::new();
+        let mut refusal = None;
         for id @ DocumentId { kind, name } in &gone {
             match self
                 .admin
@@ -521,7 +525,8 @@ impl ResourceReconciler {
 
 /// Rejects an object because `first` already claims the same document.
 fn conflict(document: &DocumentId, first: &KubeObjectId) -> ObjectRejection {
-    let (kind, ObjectKey { namespace, name }) = (SOURCES[first.0].kind, &first.1);
+    let kind = SOURCES[first.0].kind;
+    let ObjectKey { namespace, name } = &first.1;
     let message = format!(
         "{kind} {namespace}/{name} already defines {} {}: delete one of them",
         document.kind, document.name

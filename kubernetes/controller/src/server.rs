@@ -69,7 +69,8 @@ async fn inject(
     if state.agents {
         settings.capture = CaptureInstaller::Agent(AGENT_PORT);
     }
-    let (pod, namespace) = (&review.request.object, &review.request.namespace);
+    let pod = &review.request.object;
+    let namespace = &review.request.namespace;
     settings.open_ports = state.cache.webhook_ports(pod, namespace);
     if state.cache.restricts_egress(namespace, &state.install.namespace) {
         settings.config.await_egress_policies();

@@ -67,9 +67,11 @@ fn captured_ports(options: &PodAnnotations, open: impl Iterator<Item = u16>) -> 
     let excluded = options.open_ports.iter().filter_map(|text| ports(text));
     let mut open: Vec<RangeInclusive<u16>> = excluded.chain(open.map(|port| port..=port)).collect();
     open.sort_unstable_by_key(|range| *range.start());
-    let (mut next, mut captured) = (1_u32, Vec::new());
+    let mut next = 1_u32;
+    let mut captured = Vec::new();
     for range in open {
-        let (first, last) = (u32::from(*range.start()), u32::from(*range.end()));
+        let first = u32::from(*range.start());
+        let last = u32::from(*range.end());
         if next < first {
             captured.push(format!("{next}-{}", first - 1));
         }

@@ -48,7 +48,8 @@ impl NamespaceSettings {
 
 fn last_user(range: &str) -> Option<u32> {
     let (first, second) = range.split_once(['/', '-'])?;
-    let (first, second): (u32, u32) = (first.parse().ok()?, second.parse().ok()?);
+    let first: u32 = first.parse().ok()?;
+    let second: u32 = second.parse().ok()?;
     let last =
         if range.contains('/') { first.checked_add(second.checked_sub(1)?)? } else { second };
     (last > first).then_some(last)

@@ -231,7 +231,8 @@ fn sidecar_args(
 fn mount_secrets(sidecar: &mut Value, config: &LayeredConfig) -> Vec<Value> {
     let Some(mounts) = sidecar["volumeMounts"].as_array_mut() else { return Vec::new() };
     let mount = |(index, secret)| {
-        let (name, path) = (format!("causeway-secret-{index}"), format!("{SECRETS_DIR}/{secret}"));
+        let name = format!("causeway-secret-{index}");
+        let path = format!("{SECRETS_DIR}/{secret}");
         mounts.push(json!({ "name": name, "mountPath": path, "readOnly": true }));
         json!({ "name": name, "secret": { "secretName": secret } })
     };

@@ -46,7 +46,8 @@ pub(crate) enum PortReference {
 
 impl PodManifest {
     pub(crate) fn read(pod: &Value) -> Self {
-        let (metadata, spec) = (&pod["metadata"], &pod["spec"]);
+        let metadata = &pod["metadata"];
+        let spec = &pod["spec"];
         let owner = items(&metadata["ownerReferences"]).find(|one| one["controller"] == true);
         let controller = owner.and_then(|owner| {
             let name = text(&owner["name"]).unwrap_or_default();

@@ -49,7 +49,8 @@ pub fn inject(
     for_each_manifest(manifests, &mut |manifest| {
         let text =
             |path| manifest.pointer(path).and_then(Value::as_str).unwrap_or_default().to_owned();
-        let (kind, name) = (text("/kind"), text("/metadata/name"));
+        let kind = text("/kind");
+        let name = text("/metadata/name");
         let own = crate::namespace_of(manifest, namespace).to_owned();
         let Some(place) = pod_pointer(&kind) else { return };
         // Other projects have a kind of this name, and Argo's may refer to a Deployment's template.

@@ -74,7 +74,9 @@ pub(crate) fn convert(
     findings: &mut Vec<ConversionFinding>,
 ) -> Vec<ConvertedDocument> {
     let issuers = issuers(objects, context, findings);
-    let (mut policies, mut found, mut documents) = (Vec::new(), Vec::new(), Vec::new());
+    let mut policies = Vec::new();
+    let mut found = Vec::new();
+    let mut documents = Vec::new();
     for object in
         objects.iter().filter(|object| object.is("security.istio.io", "AuthorizationPolicy"))
     {

@@ -100,7 +100,8 @@ pub(crate) fn rename_duplicates(documents: &mut Vec<ConvertedDocument>) {
     });
     let mut taken = BTreeSet::new();
     for document in documents {
-        let (base, mut number) = (document.name.clone(), 1);
+        let base = document.name.clone();
+        let mut number = 1;
         while !taken.insert((document.kind, document.namespace.clone(), document.name.clone())) {
             number += 1;
             let end = format!("-{number}");

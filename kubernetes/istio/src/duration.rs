@@ -46,7 +46,8 @@ pub(crate) fn span(
 
 /// Parses a duration of whole milliseconds up to one day; `None` for anything else.
 pub(crate) fn parse_duration(text: &str) -> Option<IstioDuration> {
-    let (mut rest, mut total) = (text, 0_u64);
+    let mut rest = text;
+    let mut total = 0_u64;
     while !rest.is_empty() {
         let (number, after) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit() && c != '.')?);
         let (unit, after) =
@@ -68,7 +69,8 @@ fn scaled(number: &str, unit: u64) -> Option<u64> {
     if number.is_empty() || !decimals.bytes().all(|b| b.is_ascii_digit()) {
         return None;
     }
-    let (mut sum, mut part) = (whole.parse::<u64>().ok()?.checked_mul(unit)?, unit);
+    let mut sum = whole.parse::<u64>().ok()?.checked_mul(unit)?;
+    let mut part = unit;
     for digit in decimals.bytes() {
         part /= 10;
         sum = sum.checked_add(u64::from(digit - b'0') * part)?;

@@ -26,7 +26,8 @@ pub(crate) fn convert(
     context: &ConversionContext<'_>,
     findings: &mut Vec<ConversionFinding>,
 ) -> Vec<ConvertedDocument> {
-    let (mut entries, mut sidecars) = (Vec::new(), Vec::new());
+    let mut entries = Vec::new();
+    let mut sidecars = Vec::new();
     for object in objects {
         let mut found = ObjectFindings::of(object);
         if object.is(NETWORKING, "ServiceEntry") {
@@ -36,7 +37,8 @@ pub(crate) fn convert(
         }
         findings.extend(found.list);
     }
-    let (root, fallback) = (&context.settings.root_namespace, IstioSidecar::fallback(context));
+    let root = &context.settings.root_namespace;
+    let fallback = IstioSidecar::fallback(context);
     let mut conversion =
         EgressConversion { entries: &entries, context, findings, documents: Vec::new() };
     let of_namespace = |name: &str| {

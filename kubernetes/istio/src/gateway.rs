@@ -30,7 +30,8 @@ pub(crate) fn convert<'a>(
     context: &ConversionContext<'_>,
     findings: &mut Vec<ConversionFinding>,
 ) -> (IstioGateways<'a>, Vec<ConvertedDocument>) {
-    let (mut gateways, mut converted) = (IstioGateways::new(), Vec::new());
+    let mut gateways = IstioGateways::new();
+    let mut converted = Vec::new();
     for object in objects.iter().filter(|object| object.is(NETWORKING, "Gateway")) {
         let mut found = ObjectFindings::of(object);
         let pods = GatewayPods::find(object, objects, context);
@@ -81,7 +82,8 @@ fn listeners<'a>(
 ) -> Vec<IstioListener<'a>> {
     let mut spec = UnreadFields::new(object.spec(), "spec", findings);
     spec.labels("selector", findings);
-    let (mut all, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut all = Vec::new();
+    let mut seen = BTreeSet::new();
     for (path, server) in spec.items("servers", findings) {
         let server = UnreadFields::new(server, &path, findings);
         for mut listener in listener::read(server, object.namespace, findings) {

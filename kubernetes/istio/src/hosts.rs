@@ -2,7 +2,8 @@
 
 /// Whether every name of `inner` matches `outer`.
 pub(crate) fn covers(outer: &str, inner: &str) -> bool {
-    let (outer, inner) = (outer.to_ascii_lowercase(), inner.to_ascii_lowercase());
+    let outer = outer.to_ascii_lowercase();
+    let inner = inner.to_ascii_lowercase();
     outer.strip_prefix('*').map_or(outer == inner, |end| inner.ends_with(end))
 }
 

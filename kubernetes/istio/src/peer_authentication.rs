@@ -22,7 +22,8 @@ pub(crate) fn convert(
     context: &ConversionContext<'_>,
     findings: &mut Vec<ConversionFinding>,
 ) -> Vec<Value> {
-    let (mut modes, mut patches) = (Vec::new(), Vec::new());
+    let mut modes = Vec::new();
+    let mut patches = Vec::new();
     for object in objects.iter().filter(|object| object.is(SECURITY, "PeerAuthentication")) {
         let mut found = ObjectFindings::of(object);
         modes.extend(read(object, context, &mut found));

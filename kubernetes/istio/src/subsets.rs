@@ -25,7 +25,8 @@ pub(crate) fn subset_service(
     if labels.is_empty() {
         return Ok((service.clone(), false));
     }
-    let (known, namespace) = (context.inventory.services.get(service), service.namespace());
+    let known = context.inventory.services.get(service);
+    let namespace = service.namespace();
     let Some((selector, original)) = known.and_then(|known| Some((known.selector?, known.spec)))
     else {
         return Err(format!(

@@ -122,10 +122,12 @@ fn parents(
     routed: &BTreeSet<ServiceName>,
     findings: &mut ObjectFindings<'_>,
 ) -> BTreeSet<ServiceName> {
-    let (path, mut parents) = (spec.path_of("hosts"), BTreeSet::new());
+    let path = spec.path_of("hosts");
+    let mut parents = BTreeSet::new();
     let hosts = spec.texts("hosts", findings).unwrap_or_default();
     for (index, host) in hosts.iter().enumerate() {
-        let (path, value) = (format!("{path}[{index}]"), Value::from(*host));
+        let path = format!("{path}[{index}]");
+        let value = Value::from(*host);
         let has_gateway = !object.spec()["gateways"][1].is_null();
         let service = context.inventory.resolve_host(host, object.namespace);
         // `example.com` has the same form as `SERVICE.NAMESPACE`
@@ -262,7 +264,8 @@ fn rules(
         findings.refuse("spec.http", &http.len(), advice);
         return Vec::new();
     };
-    let (mut rules, mut names) = (Vec::new(), BTreeSet::new());
+    let mut rules = Vec::new();
+    let mut names = BTreeSet::new();
     for group in groups {
         let rewriting =
             group.rule.and_then(|index| http.get(index)).filter(|rule| rule.prefix.is_some());

@@ -137,7 +137,8 @@ mod tests {
 
     #[test]
     fn a_bundle_holds_only_roots_of_its_domain() {
-        let (iad, phx) = (ca("iad.mesh"), ca("phx.mesh"));
+        let iad = ca("iad.mesh");
+        let phx = ca("phx.mesh");
         let td = iad.trust_domain().clone();
         let root = iad.root_der().to_vec();
         let id = SpiffeId::gateway(&td, NodeId(1));

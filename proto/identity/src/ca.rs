@@ -175,8 +175,8 @@ impl ClusterCa {
         if facts.spki != key.public_key() {
             return Err(IdentityError::KeyMismatch { what: "the root certificate" });
         }
-        let (expires, first_to_expire) =
-            (facts.not_after, format!("the root ({})", chain::subject(&root)));
+        let expires = facts.not_after;
+        let first_to_expire = format!("the root ({})", chain::subject(&root));
         Ok(Self { trust_domain, root, intermediates: Vec::new(), expires, first_to_expire, key })
     }
 
@@ -206,8 +206,9 @@ impl ClusterCa {
         if now < self.summary()?.overdue_at {
             return None;
         }
-        let (label, domain, end) =
-            (&self.first_to_expire, &self.trust_domain, timestamp::to_rfc3339(self.expires));
+        let label = &self.first_to_expire;
+        let domain = &self.trust_domain;
+        let end = timestamp::to_rfc3339(self.expires);
         let ends = match timestamp::distance(now, self.expires) {
             left if now < self.expires => format!("expires at {end}, in {left}"),
             _ => format!("expired at {end}"),
@@ -236,7 +237,8 @@ impl ClusterCa {
     /// A trust bundle that contains only this root.
     pub fn bundle(&self) -> TrustBundle {
         // Skip `new`: the root was validated when it was loaded.
-        let (trust_domain, roots) = (self.trust_domain.clone(), vec![self.root.to_vec()]);
+        let trust_domain = self.trust_domain.clone();
+        let roots = vec![self.root.to_vec()];
         TrustBundle { trust_domain, roots, revoked: Vec::new() }
     }
 
@@ -297,11 +299,9 @@ impl ClusterCa {
         ttl: Duration,
     ) -> Result<Vec<Vec<u8>>, IdentityError> {
         if now >= self.expires || ttl.as_secs() == 0 {
-            let (label, end, now) = (
-                &self.first_to_expire,
-                timestamp::to_rfc3339(self.expires),
-                timestamp::to_rfc3339(now),
-            );
+            let label = &self.first_to_expire;
+            let end = timestamp::to_rfc3339(self.expires);
+            let now = timestamp::to_rfc3339(now);
             let cause = format!(
                 "{label} is valid until {end}, the current time is {now}, and the requested \
                  lifetime is {ttl:?}"

@@ -53,7 +53,9 @@ impl Svid {
         }
         let chain = chain.into_iter().map(CertificateDer::from).collect();
         let certified = Arc::new(CertifiedKey::new(chain, key.handshake_key()?));
-        let (not_before, not_after, issued) = (facts.not_before, facts.not_after, facts.issued());
+        let not_before = facts.not_before;
+        let not_after = facts.not_after;
+        let issued = facts.issued();
         Ok(Self { id, key, not_before, not_after, issued, key_hash: facts.key_hash(), certified })
     }
 

@@ -140,14 +140,17 @@ impl<'a> PresentedChain<'a> {
     }
 
     fn unknown_domain_error(self, bundles: &BundleStore) -> VerifyError {
-        let (trust_domain, known) = (self.id.trust_domain().clone(), bundles.domains());
+        let trust_domain = self.id.trust_domain().clone();
+        let known = bundles.domains();
         VerifyError::UnknownTrustDomain { id: self.id, trust_domain, known }
     }
 
     /// The time at which to verify the chain: `now`, or the nearest time within the allowed clock
     /// skew at which the leaf is valid.
     fn verification_time(&self, now: SystemTime) -> Result<SystemTime, VerifyError> {
-        let (id, not_before, not_after) = (&self.id, self.facts.not_before, self.facts.not_after);
+        let id = &self.id;
+        let not_before = self.facts.not_before;
+        let not_after = self.facts.not_after;
         if self.facts.is_expired(now) {
             return Err(VerifyError::Expired { id: id.clone(), not_after, now });
         }

@@ -213,7 +213,8 @@ fn check_selectors(
     platform: &Platform,
     allow: Option<&BoundedVec<Admission, 1, 256>>,
 ) -> Result<(), String> {
-    let (name, terms) = (platform.name(), platform.selector_names());
+    let name = platform.name();
+    let terms = platform.selector_names();
     if allow.is_none() && !terms.is_empty() {
         return Err(format!(
             "allow is required: list which {name} instances may join, and with which identity"

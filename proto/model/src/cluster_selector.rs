@@ -86,7 +86,8 @@ impl FromStr for ClusterSelector {
 
 impl fmt::Display for ClusterRequirement {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (key, values) = (&self.key, Vec::from_iter(self.values.iter().map(String::as_str)));
+        let key = &self.key;
+        let values = Vec::from_iter(self.values.iter().map(String::as_str));
         let (sign, operator) = if self.is_negated { ("!", "notin") } else { ("", "in") };
         match values[..] {
             [] => write!(f, "{sign}{key}"),

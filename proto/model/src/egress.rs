@@ -62,7 +62,8 @@ impl EgressPolicy {
     }
 
     fn validation_errors(&self) -> Vec<String> {
-        let (size, limit) = (serde_json::to_vec(self).map_or(0, |json| json.len()), Self::MAX_SIZE);
+        let size = serde_json::to_vec(self).map_or(0, |json| json.len());
+        let limit = Self::MAX_SIZE;
         Vec::from_iter((size > limit).then(|| {
             format!(
                 "it takes {size} bytes as JSON: split it into policies of at most {limit} bytes"

@@ -142,7 +142,8 @@ pub fn changes<'a>(
     old: &'a IngressEntries,
     new: &'a IngressEntries,
 ) -> impl Iterator<Item = (&'a Arc<str>, Option<&'a Arc<str>>)> {
-    let (mut old, mut new) = (old.iter().peekable(), new.iter().peekable());
+    let mut old = old.iter().peekable();
+    let mut new = new.iter().peekable();
     // unchanged texts are usually shared
     let is_same = |a: &Arc<str>, b: &Arc<str>| Arc::ptr_eq(a, b) || a == b;
     std::iter::from_fn(move || {
@@ -156,7 +157,8 @@ pub fn changes<'a>(
             if order.is_lt() {
                 return old.next().map(|(key, _)| (key, None));
             }
-            let ((key, entry), before) = (new.next()?, old.next_if(|_| order.is_eq()));
+            let (key, entry) = new.next()?;
+            let before = old.next_if(|_| order.is_eq());
             if before.is_none_or(|(_, before)| !is_same(before, entry)) {
                 return Some((key, Some(entry)));
             }
@@ -166,7 +168,9 @@ pub fn changes<'a>(
 
 /// The [`changes`] in batches that each fit into a message.
 pub fn difference(old: &IngressEntries, new: &IngressEntries) -> Vec<IngressChanges> {
-    let (mut batches, mut batch, mut bytes) = (Vec::new(), IngressChanges::new(), 0);
+    let mut batches = Vec::new();
+    let mut batch = IngressChanges::new();
+    let mut bytes = 0;
     for (key, entry) in changes(old, new).map(|(key, entry)| (key, entry.cloned())) {
         if bytes > MAX_ENTRY_BYTES {
             batches.push(std::mem::take(&mut batch));

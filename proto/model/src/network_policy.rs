@@ -193,7 +193,8 @@ mod tests {
         fn an_intersection_has_the_ports_of_both_lists(a in intervals(), b in intervals()) {
             let both = AllowedPorts::from_iter(a.clone())
                 .intersection(&AllowedPorts::from_iter(b.clone()));
-            let (a, b) = (AllowedPorts(a), AllowedPorts(b));
+            let a = AllowedPorts(a);
+            let b = AllowedPorts(b);
             for port in (0..21).flat_map(|port| [PortKey::tcp(port), PortKey::udp(port)]) {
                 prop_assert_eq!(both.contains(port), a.contains(port) && b.contains(port));
             }

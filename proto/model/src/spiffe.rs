@@ -166,7 +166,8 @@ mod tests {
     #[test]
     fn roles_are_read_from_the_path() {
         let td: TrustDomain = "iad.mesh".parse().unwrap();
-        let (ns, sa): (Label, Label) = ("shop".parse().unwrap(), "payments".parse().unwrap());
+        let ns: Label = "shop".parse().unwrap();
+        let sa: Label = "payments".parse().unwrap();
         let workload = SpiffeId::workload(&td, &ns, &sa);
         assert_eq!(workload.to_string(), "spiffe://iad.mesh/ns/shop/sa/payments");
         assert_eq!(workload.role(), SpiffeRole::Workload { namespace: ns, account: sa });

@@ -211,7 +211,8 @@ mod tests {
 
     #[test]
     fn another_range_leaves_the_default_one_to_real_hosts() {
-        let (range, vip) = ("250.0.0.0/8".parse::<VipRange>().unwrap(), Vip::new(7).unwrap());
+        let range = "250.0.0.0/8".parse::<VipRange>().unwrap();
+        let vip = Vip::new(7).unwrap();
         assert_eq!(range.v4(vip).to_string(), "250.0.0.7");
         assert_eq!(range.vip(range.v4(vip).into()), Some(vip));
         assert!(!range.contains(vip.v4().into()) && range.vip(vip.v4().into()).is_none());

@@ -267,7 +267,8 @@ impl AccessRules {
 
     /// Decides whether `caller` may perform `operation`.
     pub fn decide(&self, caller: &Caller, operation: &Operation<'_>) -> AccessDecision {
-        let (mut enforced, mut all) = (RuleMatches::default(), RuleMatches::default());
+        let mut enforced = RuleMatches::default();
+        let mut all = RuleMatches::default();
         let cluster = &matching::CallerCluster {
             name: self.clusters.get(caller.id.trust_domain()),
             position: self.domains.binary_search(caller.id.trust_domain()).ok(),

@@ -120,7 +120,8 @@ mod tests {
 
     #[test]
     fn equal_refusals_are_counted_together_with_the_newest_details() {
-        let (now, mut tally) = (Instant::now(), DryRunCounter::new(9, 9));
+        let now = Instant::now();
+        let mut tally = DryRunCounter::new(9, 9);
         assert!(tally.is_empty());
         for (caller, count, ago) in [(1, 2, 50), (1, 3, 90), (2, 1, 70), (1, u64::MAX, 60)] {
             tally.add(now, refusal("pay.shop", caller, count, ago));
@@ -140,7 +141,8 @@ mod tests {
 
     #[test]
     fn entries_are_bounded_in_total_and_per_service() {
-        let (now, mut tally) = (Instant::now(), DryRunCounter::new(6, 4));
+        let now = Instant::now();
+        let mut tally = DryRunCounter::new(6, 4);
         (0..100).for_each(|caller| tally.add(now, refusal("pay.shop", caller, 1, 0)));
         (0..3).for_each(|caller| tally.add(now, refusal("db.shop", caller, 5, 0)));
         tally.add(now, refusal("pay.shop", 1, 1, 0));

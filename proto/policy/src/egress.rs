@@ -162,7 +162,8 @@ mod tests {
         ];
         let policies =
             policies.map(|json| ("a.b".parse().unwrap(), serde_json::from_value(json).unwrap()));
-        let (exit, public) = ("db.exits".parse().unwrap(), "192.0.2.1:443");
+        let exit = "db.exits".parse().unwrap();
+        let public = "192.0.2.1:443";
         let search = SearchList::from_resolv_conf("search svc.cluster.local corp.b.test lan");
         for (addr, names, stated, verdict, host) in [
             (public, "a.test", None, Allowed, "a.test"),

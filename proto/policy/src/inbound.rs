@@ -312,7 +312,8 @@ impl InboundPolicy {
         if service.is_workload_ports() {
             return InboundDecision { refused: None, access: None };
         }
-        let (port, opaque) = (operation.port(), matches!(operation, Operation::Opaque { .. }));
+        let port = operation.port();
+        let opaque = matches!(operation, Operation::Opaque { .. });
         // Otherwise a caller could bypass the rules for opaque traffic by framing it as a request.
         if !opaque && !self.may_carry_http(service, port) {
             return InboundDecision::refused(RefuseReason::NoRequests {
@@ -343,7 +344,8 @@ impl InboundPolicy {
         service: &ServiceName,
         operation: &Operation<'_>,
     ) -> InboundDecision {
-        let (port, opaque) = (operation.port(), matches!(operation, Operation::Opaque { .. }));
+        let port = operation.port();
+        let opaque = matches!(operation, Operation::Opaque { .. });
         let Some(rules) = self.access.get(service) else {
             return InboundDecision::refused(RefuseReason::PolicyUnknown {
                 service: service.clone(),
@@ -363,7 +365,8 @@ impl InboundPolicy {
         }
         if !inspecting.is_empty() {
             let ruling = AccessOutcome::NotAllowed(inspecting);
-            let (caller, service) = (caller.id().clone(), service.clone());
+            let caller = caller.id().clone();
+            let service = service.clone();
             return InboundDecision::refused(RefuseReason::Denied { caller, service, ruling });
         }
         let decision = rules.decide(caller, operation);
@@ -411,7 +414,8 @@ impl InboundPolicy {
         let domain = caller.id().trust_domain();
         let is_exported = || !service.is_workload_ports() && self.exports.allows(service, domain);
         if caller.is_authenticated() && *domain != self.own && !is_exported() {
-            let (service, cluster) = (service.clone(), domain.clone());
+            let service = service.clone();
+            let cluster = domain.clone();
             return Err(RefuseReason::NotExported { service, cluster });
         }
         if service.is_workload_ports() && port == PortKey::tcp(port.port) {
@@ -477,7 +481,9 @@ mod tests {
 
     #[test]
     fn decisions_depend_on_client_service_and_port() {
-        let (own, phx, lhr) = ("spiffe://iad.mesh", "spiffe://phx.mesh", "spiffe://lhr.mesh");
+        let own = "spiffe://iad.mesh";
+        let phx = "spiffe://phx.mesh";
+        let lhr = "spiffe://lhr.mesh";
         let rows = [
             (own, "/ns/shop/sa/web", "pay.shop", 80, "allow"),
             (own, "/ns/shop/sa/web", "pay.shop", 443, "allow"),
@@ -513,13 +519,15 @@ mod tests {
     #[test]
     fn an_opaque_port_refuses_http_requests() {
         let mut policy = policy();
-        let (name, caller) =
-            (service("pay.shop"), Caller::new("spiffe://iad.mesh/ns/shop/sa/web".parse().unwrap()));
+        let name = service("pay.shop");
+        let caller = Caller::new("spiffe://iad.mesh/ns/shop/sa/web".parse().unwrap());
         let declared = ["80", "81/http", "82/grpc", "83/opaque"]
             .map(|port| port.parse::<ServicePort>().unwrap());
         policy.served.insert(name.clone(), declared.to_vec().try_into().unwrap());
-        let (method, target, fields, claims) =
-            (Method::POST, Uri::from_static("/"), HeaderMap::new(), Claims::new());
+        let method = Method::POST;
+        let target = Uri::from_static("/");
+        let fields = HeaderMap::new();
+        let claims = Claims::new();
         for (port, refused) in
             [(80, None), (81, None), (82, None), (83, Some("protocol-violation"))]
         {
@@ -583,7 +591,8 @@ mod tests {
     fn a_udp_port_is_restricted_unless_every_address_is_allowed() {
         use serde_json::json;
         let rule = |action, cidr| json!({ "action": action, "from": [{ "cidr": cidr }] });
-        let (v4, v6) = (rule("allow", "0.0.0.0/0"), rule("allow", "::/0"));
+        let v4 = rule("allow", "0.0.0.0/0");
+        let v6 = rule("allow", "::/0");
         let name = service("pay.shop");
         let bindings = [("53/udp", 5353), ("80", 8080)].map(|(port, target)| PortBinding {
             service: name.clone(),

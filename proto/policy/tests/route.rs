@@ -70,7 +70,8 @@ impl Endpoints {
 
 #[test]
 fn retries_mask_a_failing_endpoint_within_their_budget() {
-    let (start, name) = (Instant::now(), "canary.shop".parse::<RouteName>().unwrap());
+    let start = Instant::now();
+    let name = "canary.shop".parse::<RouteName>().unwrap();
     let route: Route = serde_json::from_str(ROUTE).unwrap();
     let route = &route.into();
     let source = RouteSource { name: &name, created: Revision(1), route };
@@ -82,13 +83,15 @@ fn retries_mask_a_failing_endpoint_within_their_budget() {
         .into_parts();
 
     let rule = routes.match_request(&parts).unwrap().rule;
-    let (policy, breaker) =
-        (rule.spec().retry.as_ref().unwrap(), rule.spec().circuit_breaker.as_ref().unwrap());
+    let policy = rule.spec().retry.as_ref().unwrap();
+    let breaker = rule.spec().circuit_breaker.as_ref().unwrap();
     let mut budget = RetryBudget::new(policy.budget, start);
     let mut endpoints =
         Endpoints { breakers: vec![Breaker::new(breaker, start); 10], asked: [0; 10] };
-    let (mut random, mut backends) = (Random(42), BTreeMap::<_, u32>::new());
-    let (mut errors, mut retries) = (0, 0);
+    let mut random = Random(42);
+    let mut backends = BTreeMap::<_, u32>::new();
+    let mut errors = 0;
+    let mut retries = 0;
     for count in 0..30_000 {
         let mut now = start + Duration::from_millis(count);
         let chosen = routes.match_request(&parts).unwrap();

@@ -48,7 +48,8 @@ pub fn exporter(
 /// The RTT without queues and stalls: the lowest of the last ten seconds. The smoothed RTT of a
 /// connection with little traffic stays high long after a few late ACKs.
 pub fn unloaded_rtt(connection: &Connection) -> Duration {
-    let (lowest, smoothed) = (CongestionHandle::of(connection).min_rtt(), connection.rtt());
+    let lowest = CongestionHandle::of(connection).min_rtt();
+    let smoothed = connection.rtt();
     if lowest.is_zero() { smoothed } else { lowest.min(smoothed) }
 }
 

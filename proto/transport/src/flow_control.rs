@@ -200,7 +200,8 @@ impl FlowControl {
     /// Adapts the connection's windows, and takes back those of idle transfers. Returns whether any
     /// budget is still in use.
     fn review(&self, now: Instant) -> bool {
-        let (state, rtt) = (&mut *self.lock(), self.congestion.min_rtt());
+        let state = &mut *self.lock();
+        let rtt = self.congestion.min_rtt();
         for (window, total) in [(&mut state.send, &self.written), (&mut state.receive, &self.read)]
         {
             if let Some(bytes) = window.demand.sample(now, total.load(Relaxed), rtt) {

@@ -230,7 +230,8 @@ mod tests {
             let client = ForwardSocket::bind_any_port(local(0).ip()).unwrap();
             let called = SocketAddr::from(([127, 0, 0, 9], server.local_addr().port()));
             client.send_to(b"ping", called).unwrap();
-            let (mut buffers, mut queue) = (ReceiveBatch::new(), SendQueue::new());
+            let mut buffers = ReceiveBatch::new();
+            let mut queue = SendQueue::new();
             receive_some(&server, &mut buffers);
             let ReceivedMessage { from, to, .. } = buffers.iter().next().unwrap();
             let back = SendAddress { addr: from, source: server.reply_source(to) };

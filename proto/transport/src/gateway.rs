@@ -78,7 +78,8 @@ impl GatewayEndpoint {
         server
             .incoming_buffer_size(INCOMING_BUFFER_SIZE)
             .incoming_buffer_size_total(INCOMING_BUFFER_TOTAL);
-        let (mut sessions, mut transport) = (server.clone(), accepted());
+        let mut sessions = server.clone();
+        let mut transport = accepted();
         transport.mtu_discovery_config(None);
         sessions.transport_config(Arc::new(transport));
         let config = endpoint_config(move || Cid::gateway(cluster, node, rand::random()), None);
@@ -98,7 +99,8 @@ impl GatewayEndpoint {
         .map_err(ConnectError::Endpoint)?;
         let mut link = settings.link();
         link.datagram_receive_buffer_size(Some(DATAGRAM_BUFFER_SIZE));
-        let (link, sessions) = (Arc::new(link), Arc::new(sessions));
+        let link = Arc::new(link);
+        let sessions = Arc::new(sessions);
         Ok(Self { endpoint, packets: packets.clone(), control, link, sessions })
     }
 

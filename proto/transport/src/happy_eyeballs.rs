@@ -67,7 +67,9 @@ pub async fn race_targets<T: Send + 'static, E: Display>(
     attempt_timeout: Duration,
     connect: impl Fn(&T) -> Result<Connecting, E>,
 ) -> Result<(T, Connection), Vec<(T, HandshakeAttemptError)>> {
-    let (mut attempts, mut waiting, mut causes) = (JoinSet::new(), targets.into_iter(), Vec::new());
+    let mut attempts = JoinSet::new();
+    let mut waiting = targets.into_iter();
+    let mut causes = Vec::new();
     loop {
         match waiting.next().map(|target| (connect(&target), target)) {
             Some((Ok(connecting), target)) => {

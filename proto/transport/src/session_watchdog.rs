@@ -36,8 +36,8 @@ impl SessionWatchdog {
         stats: &ConnectionStats,
         probed_at: Option<Instant>,
     ) -> bool {
-        let (received, sent) =
-            (stats.udp_rx.datagrams, stats.frame_tx.ping + stats.frame_tx.stream);
+        let received = stats.udp_rx.datagrams;
+        let sent = stats.frame_tx.ping + stats.frame_tx.stream;
         if received != self.received {
             (self.heard_at, self.unacknowledged_since) = (now, None);
         } else if sent != self.sent {

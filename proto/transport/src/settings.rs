@@ -140,7 +140,8 @@ impl TransportSettings {
                 section.reject(key, format!("{value:?} is not between {bounds}"));
             }
         };
-        let (stream, connection) = (self.stream_receive_window, self.connection_receive_window);
+        let stream = self.stream_receive_window;
+        let connection = self.connection_receive_window;
         bytes(
             "datagram-size",
             self.datagram_size.into(),

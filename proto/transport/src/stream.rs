@@ -102,10 +102,8 @@ impl DataSendStream {
     pub fn stopped(
         &self,
     ) -> impl Future<Output = Result<Option<VarInt>, StoppedError>> + Send + use<> {
-        let (main, stripes) = (
-            self.striped.main.stopped(),
-            self.striped.long.as_ref().and_then(|long| long.stopped()),
-        );
+        let main = self.striped.main.stopped();
+        let stripes = self.striped.long.as_ref().and_then(|long| long.stopped());
         async move {
             match (main.await, stripes) {
                 (Ok(None), Some(stripes)) => stripes.await,

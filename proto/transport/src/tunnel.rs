@@ -165,7 +165,8 @@ impl Tunnel {
         inbox: &mpsc::Sender<TunnelBatch>,
         wake: impl Fn(),
     ) -> io::Error {
-        let (_closes, _counted) = (self.closed.drop_guard_ref(), self.metrics.count_connection());
+        let _closes = self.closed.drop_guard_ref();
+        let _counted = self.metrics.count_connection();
         let (reader, writer) = tokio::io::split(stream);
         let both = async { tokio::try_join!(self.read(reader, inbox, wake), self.write(writer)) };
         let Err(error) = self.unless_closed(both).await;
@@ -218,8 +219,8 @@ async fn read_batch(
     reader: &mut (impl AsyncRead + Unpin),
     from: SocketAddr,
 ) -> io::Result<TunnelBatch> {
-    let (length, stride) =
-        (usize::from(reader.read_u16().await?), usize::from(reader.read_u16().await?));
+    let length = usize::from(reader.read_u16().await?);
+    let stride = usize::from(reader.read_u16().await?);
     if length == 0 || length > MAX_FRAME_BYTES.min(stride * MAX_FRAME_DATAGRAMS) {
         let text = format!("invalid frame of {length} bytes with datagrams of {stride}");
         return Err(io::Error::new(io::ErrorKind::InvalidData, text));
@@ -236,7 +237,8 @@ mod tests {
     #[tokio::test]
     async fn datagrams_keep_their_boundaries_and_probes_pass_a_full_queue() {
         let metrics = TunnelMetrics::default();
-        let (sender, receiver) = (Tunnel::new(&metrics), Tunnel::new(&metrics));
+        let sender = Tunnel::new(&metrics);
+        let receiver = Tunnel::new(&metrics);
         let datagrams = vec![0x40; 100 * 1200 + 7];
         let batches = (0..100).take_while(|_| sender.send(&datagrams, 1200)).count();
         assert_eq!(
@@ -244,7 +246,8 @@ mod tests {
             (MAX_QUEUED_BYTES / datagrams.len(), 101)
         );
         assert!(sender.send(&[0x01; 64], 64));
-        let ((near, far), (inbox, mut received)) = (tokio::io::duplex(4096), mpsc::channel(1));
+        let (near, far) = tokio::io::duplex(4096);
+        let (inbox, mut received) = mpsc::channel(1);
         let check = async {
             let mut sizes = Vec::new();
             while sizes.len() < 102 {

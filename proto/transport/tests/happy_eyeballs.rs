@@ -50,7 +50,8 @@ async fn an_unresponsive_address_does_not_delay_the_next() {
     let tls = identities.client("web", "pay");
     let call = |addr| endpoint.connect(addr, cluster(), NodeId::ANY, tls.clone(), NAME);
     let silent = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-    let (silent, answering) = (silent.local_addr().unwrap(), answering(identities.server("pay")));
+    let silent = silent.local_addr().unwrap();
+    let answering = answering(identities.server("pay"));
     // An address of a family that the endpoint cannot reach fails immediately.
     let other: SocketAddr = "[::1]:1".parse().unwrap();
     let called = race_connect(vec![other, silent, answering], LONG, call);
@@ -69,7 +70,8 @@ async fn an_unresponsive_address_does_not_delay_the_next() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_refused_handshake_names_the_side_and_the_cause() {
-    let (now, hour) = (SystemTime::now(), Duration::from_secs(3600));
+    let now = SystemTime::now();
+    let hour = Duration::from_secs(3600);
     let create =
         |domain: &str| ClusterCa::create(&domain.parse().unwrap(), now - 9 * hour).unwrap();
     let id = |ca: &ClusterCa| SpiffeId::gateway(ca.trust_domain(), NodeId(1));
@@ -78,7 +80,8 @@ async fn a_refused_handshake_names_the_side_and_the_cause() {
         let chain = ca.sign_svid(&key.csr().unwrap(), &id(ca), at, hour).unwrap();
         SvidSource::new(Svid::new(chain, key).unwrap())
     };
-    let (ca, bundles) = (create("iad.mesh"), BundleStore::new());
+    let ca = create("iad.mesh");
+    let bundles = BundleStore::new();
     bundles.set(ca.bundle()).unwrap();
     let endpoint =
         BootstrapEndpoint::bind(Ipv4Addr::LOCALHOST.into(), &TransportSettings::default()).unwrap();

@@ -35,7 +35,8 @@ impl Upload {
         let setups = Arc::<AtomicUsize>::default();
         let sides = [(&pair.a, &pair.client, true), (&pair.b, &pair.server, is_supported)];
         let [client, server] = sides.map(|(sidecar, connection, is_on)| {
-            let (endpoint, tls) = (sidecar.endpoint.clone(), pair.identities.client(account, "b"));
+            let endpoint = sidecar.endpoint.clone();
+            let tls = pair.identities.client(account, "b");
             let setups = Arc::clone(&setups);
             let large = LargePackets::new(&endpoint, move || {
                 setups.fetch_add(1, Relaxed);
@@ -62,7 +63,8 @@ impl Upload {
 
     /// Transfers a MiB, and returns whether it bypassed the main connection.
     async fn advance(&mut self) -> bool {
-        let (end, before) = (self.read + MIB, self.pair.server.stats().udp_rx.bytes);
+        let end = self.read + MIB;
+        let before = self.pair.server.stats().udp_rx.bytes;
         let both = tokio::join!(self.numbers.write(end), verify(&mut self.recv, self.read, end));
         assert_eq!(both, (Ok(()), Ok(end)));
         self.read = end;
@@ -120,7 +122,8 @@ async fn an_idle_transfer_releases_the_stripe_connection_and_continues_later() {
 #[tokio::test]
 async fn small_writes_stay_on_the_main_connection() {
     let Upload { pair, mut numbers, mut recv, read, .. } = Upload::in_large_packets().await;
-    let (before, end) = (pair.server.stats().udp_rx.bytes, read + 3 * MIB);
+    let before = pair.server.stats().udp_rx.bytes;
+    let end = read + 3 * MIB;
     let write = async {
         while numbers.written < end {
             numbers.write(numbers.written + 2048).await.unwrap();

@@ -60,7 +60,8 @@ async fn two_sidecars_authenticate_each_other_through_gateways() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_peer_has_a_small_window_until_admitted() {
-    let (pair, soon) = (Pair::connected().await, Duration::from_secs(10));
+    let pair = Pair::connected().await;
+    let soon = Duration::from_secs(10);
     let a_while = Duration::from_millis(200);
     let (client, server) = pair.a.handshake(&pair.b, pair.identities.client("a", "b")).await;
     let (mut send, _receive) = client.open_bi().await.unwrap();
@@ -223,7 +224,8 @@ async fn a_gateway_is_reached_at_its_first_responsive_address() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_direct_path_is_used_only_while_it_responds() {
     let pair = Pair::connected().await;
-    let (a, b) = (&pair.a.overlay, &pair.b.overlay);
+    let a = &pair.a.overlay;
+    let b = &pair.b.overlay;
     let key = exporter(&pair.client, b"direct", b"").unwrap();
     a.set_direct(WorkloadId(11), b.local_addr(), key);
     // b does not have a's address yet, so it ignores a's probes and a keeps using the gateways.
@@ -248,7 +250,8 @@ async fn a_direct_path_is_used_only_while_it_responds() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_direct_path_with_another_key_is_not_used() {
     let pair = Pair::connected().await;
-    let (a, b) = (&pair.a.overlay, &pair.b.overlay);
+    let a = &pair.a.overlay;
+    let b = &pair.b.overlay;
     a.set_direct(WorkloadId(11), b.local_addr(), [1; 32]);
     b.set_direct(WorkloadId(10), a.local_addr(), [2; 32]);
     until("the probes are refused", || {
@@ -329,7 +332,8 @@ async fn redundant_packets_take_both_gateways() {
 
 #[tokio::test]
 async fn packets_lost_on_a_long_path_are_sent_again_after_a_failover() {
-    let (identities, gateway) = (Identities::new(), FakeGateway::start(1).await);
+    let identities = Identities::new();
+    let gateway = FakeGateway::start(1).await;
     // Packets are kept for about one RTT, which must outlast a stall of the test.
     *gateway.delay.lock().unwrap() = Duration::from_millis(1500);
     let a = Sidecar::start(10, None).with_gateways(&[&gateway]).await;

@@ -43,7 +43,8 @@ async fn streams(pair: &Pair) -> (SendStream, RecvStream) {
 async fn messages_arrive_whole_and_unknown_ones_are_skipped() {
     let pair = Pair::connected().await;
     let (send, receive) = streams(&pair).await;
-    let (mut writer, mut reader) = (FrameWriter::new(send), FrameReader::new(receive));
+    let mut writer = FrameWriter::new(send);
+    let mut reader = FrameReader::new(receive);
     for len in [0, 1, 5000, 900_000] {
         let note = Note(vec![7; len]);
         let (sent, got) = tokio::join!(writer.send(&note), reader.next::<Note>());

@@ -32,7 +32,8 @@ struct LongPath {
 
 impl LongPath {
     async fn new(budget: u32, peer_stripes: bool) -> Self {
-        let (identities, gateway) = (Identities::new(), FakeGateway::start(1).await);
+        let identities = Identities::new();
+        let gateway = FakeGateway::start(1).await;
         *gateway.delay.lock().unwrap() = ONE_WAY;
         let a = Sidecar::start(10, None).with_gateways(&[&gateway]).await;
         let b = Sidecar::start(11, Some(identities.server("b"))).with_gateways(&[&gateway]).await;
@@ -59,12 +60,10 @@ impl LongPath {
         let mut offset = 0;
         while self.stripes() == 0 {
             assert!(offset < 100 * MIB, "no stripes after {offset} bytes");
-            let (end, (written, read)) = (
-                offset + 8 * MIB,
-                tokio::join!(
-                    numbers.write(offset + 8 * MIB),
-                    verify(recv, offset, offset + 8 * MIB)
-                ),
+            let end = offset + 8 * MIB;
+            let (written, read) = tokio::join!(
+                numbers.write(offset + 8 * MIB),
+                verify(recv, offset, offset + 8 * MIB)
             );
             assert_eq!((written, read), (Ok(()), Ok(end)));
             offset = end;

@@ -152,7 +152,8 @@ impl Frame {
         if rest.len() < FRAME_HEADER - 4 {
             return Err(CodecError::Length(rest.len() as u64 + 4));
         }
-        let (kind, version) = (rest.get_u16(), rest.get_u16());
+        let kind = rest.get_u16();
+        let version = rest.get_u16();
         Ok(Self { kind, version, body: rest })
     }
 }

@@ -159,7 +159,8 @@ mod tests {
     fn read<'a>(
         pieces: impl IntoIterator<Item = &'a [u8]>,
     ) -> (Vec<Bytes>, Result<bool, CapsuleError>) {
-        let (mut decoder, mut payloads) = (CapsuleDecoder::new(), Vec::new());
+        let mut decoder = CapsuleDecoder::new();
+        let mut payloads = Vec::new();
         for piece in pieces {
             decoder.push(piece);
             loop {

@@ -146,7 +146,8 @@ mod tests {
         fn encoding_round_trips(hops in 0..=MAX_HOPS, origin in 1..=ClusterId::MAX) {
             let origin = ClusterId::new(origin).unwrap();
             let envelope = Envelope { scope: EnvelopeScope::Neighbor, hops, origin };
-            let (packet, datagram) = (packet(), enveloped(&envelope, &packet()));
+            let datagram = enveloped(&envelope, &packet());
+            let packet = packet();
             let header = PacketHeader::parse(&packet).unwrap();
             prop_assert_eq!(Envelope::parse(&datagram), Ok((envelope, header, &packet[..])));
         }

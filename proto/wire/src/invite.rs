@@ -68,7 +68,8 @@ impl LinkToken {
     /// # Errors
     /// The token has expired or is for another cluster.
     pub fn check_invites(&self, own: &ClusterName, now: u64) -> Result<(), InviteError> {
-        let (id, cluster) = (self.core.id_text(), self.core.cluster.clone());
+        let id = self.core.id_text();
+        let cluster = self.core.cluster.clone();
         if now >= self.core.expires_at {
             return Err(InviteError::Expired {
                 id,

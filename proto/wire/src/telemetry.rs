@@ -180,7 +180,8 @@ impl TrafficCounts {
                 }
             }
             None if has_room => {
-                let (reason, example) = (bounded_text(reason), bounded_text(example));
+                let reason = bounded_text(reason);
+                let example = bounded_text(example);
                 self.failures.push(FailureCount { reason, count, example });
             }
             None => {}

@@ -210,9 +210,11 @@ mod tests {
         fn it_behaves_like_a_btree_map(
             steps in prop::collection::vec(step(), 0..200), from in any::<u8>()
         ) {
-            let (mut map, mut model) = (PersistentMap::default(), BTreeMap::new());
+            let mut map = PersistentMap::default();
+            let mut model = BTreeMap::new();
             for step in steps {
-                let (before, expected) = (map.clone(), model.clone());
+                let before = map.clone();
+                let expected = model.clone();
                 match step {
                     Step::Insert(key, value) => prop_assert_eq!(
                         map.insert(key, value), model.insert(key, value)

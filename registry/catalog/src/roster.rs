@@ -113,7 +113,8 @@ impl Roster {
     }
 
     fn insert(&mut self, statement: &Arc<SignedStatement>) {
-        let (content, by) = (&statement.content, self.signer_name(statement));
+        let content = &statement.content;
+        let by = self.signer_name(statement);
         if let Some(member) = FederationMember::admitted(statement, by.clone(), self.log.end()) {
             self.members.insert(member.id, member);
         }
@@ -135,11 +136,13 @@ impl Roster {
     /// Drops the decisions that `withdrawal` excludes, and all that depends on them. Withdrawals
     /// stay in effect, so no membership starts again.
     fn annul_excluded(&mut self, withdrawal: &SignedStatement) {
-        let (mut dropped, mut annulled) = (BTreeSet::new(), BTreeSet::new());
+        let mut dropped = BTreeSet::new();
+        let mut annulled = BTreeSet::new();
         let mut affected = BTreeSet::new();
         // One pass is enough, because a statement follows those that it depends on.
         for statement in self.log.iter() {
-            let (content, subject) = (&statement.content, statement.content.subject());
+            let content = &statement.content;
+            let subject = statement.content.subject();
             let is_unauthorized = withdrawal.content.excludes(statement)
                 || content.authority().is_some_and(|grant| dropped.contains(&grant));
             if annulled.contains(&subject) || (is_unauthorized && content.keeps().is_none()) {

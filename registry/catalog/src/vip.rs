@@ -184,7 +184,8 @@ mod tests {
         });
         let (first, second) = collision.unwrap();
         let mut table = VipTable::default();
-        let (a, b) = (table.allocate(&first).unwrap(), table.allocate(&second).unwrap());
+        let a = table.allocate(&first).unwrap();
+        let b = table.allocate(&second).unwrap();
         assert_eq!(b.get(), a.get() % Vip::MAX + 1);
         assert_eq!((table.vip(&first), table.vip(&second)), (Some(a), Some(b)));
         // The name that is allocated first gets the number.
@@ -247,7 +248,8 @@ mod tests {
             stored in 0..80_usize,
         ) {
             let space = VipSpace { numbers, names: 30 };
-            let (mut table, mut other) = (VipTable::default(), VipTable::default());
+            let mut table = VipTable::default();
+            let mut other = VipTable::default();
             let mut given: BTreeMap<u32, Vip> = BTreeMap::new();
             for (step, n) in asked.into_iter().enumerate() {
                 if step == stored {

@@ -111,7 +111,8 @@ mod tests {
 
     #[test]
     fn handle_and_content_affect_the_digest() {
-        let (a, b) = (ServiceHandle(1), ServiceHandle(2));
+        let a = ServiceHandle(1);
+        let b = ServiceHandle(2);
         assert_ne!(term(a, 10), term(a, 11));
         assert_ne!(term(a, 10).wrapping_add(term(b, 20)), term(a, 20).wrapping_add(term(b, 10)));
     }

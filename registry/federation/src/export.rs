@@ -106,7 +106,9 @@ impl Exporter {
         &mut self,
         desired: BTreeMap<ServiceHandle, ExportSummary>,
     ) -> ExportOutcome {
-        let (before, mut upserts, mut skipped) = (self.revision, Vec::new(), Vec::new());
+        let before = self.revision;
+        let mut upserts = Vec::new();
+        let mut skipped = Vec::new();
         let mut names: BTreeMap<ServiceName, ServiceHandle> = BTreeMap::new();
         for (handle, mut summary) in desired {
             summary.handle = handle;
@@ -138,8 +140,10 @@ impl Exporter {
         &mut self,
         desired: impl IntoIterator<Item = (ServiceName, Option<ExportSummary>)>,
     ) -> ExportOutcome {
-        let (before, mut gone, mut upserts, mut skipped) =
-            (self.revision, Vec::new(), Vec::new(), Vec::new());
+        let before = self.revision;
+        let mut gone = Vec::new();
+        let mut upserts = Vec::new();
+        let mut skipped = Vec::new();
         for (name, summary) in desired {
             let old = self.names.get(&name).copied();
             let handle = summary.as_ref().map(|summary| summary.handle);

@@ -124,7 +124,8 @@ mod tests {
     }
 
     fn side(name: &str) -> (Roster, StatementGossip) {
-        let (name, labels) = (name.parse().unwrap(), ClusterLabels::default());
+        let name = name.parse().unwrap();
+        let labels = ClusterLabels::default();
         let body = StatementBody::Found { name, cluster: cluster(1), labels };
         let federation = StatementId::default();
         let founding = signed(Statement { federation, signer: FOUNDER, nonce: 0, at: 0, body });

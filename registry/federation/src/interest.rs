@@ -41,7 +41,8 @@ impl<K: Ord + Copy> InterestIndex<K> {
     ) -> InterestOutcome {
         let old = self.watchers.remove(&watcher).unwrap_or_default();
         let room = self.max_per_watcher.min(self.max_total.saturating_sub(self.count - old.len()));
-        let (mut new, mut skipped) = (BTreeSet::new(), 0);
+        let mut new = BTreeSet::new();
+        let mut skipped = 0;
         for entry in list {
             if new.len() < room || new.contains(&entry) {
                 new.insert(entry);

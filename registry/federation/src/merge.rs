@@ -111,7 +111,8 @@ pub fn merge_by_link_order(
     let mut definition: BTreeMap<PortKey, (Protocol, ClusterId)> = BTreeMap::new();
     define(&mut definition, own.id, served.map(|offer| &offer.ports));
     let mut seen = BTreeSet::from([own.id]);
-    let (mut kept, mut conflicts) = (Vec::new(), Vec::new());
+    let mut kept = Vec::new();
+    let mut conflicts = Vec::new();
     for peer in peers {
         let cluster = peer.offer.cluster.id;
         let checked = if !seen.insert(cluster) {

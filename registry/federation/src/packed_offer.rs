@@ -70,7 +70,8 @@ impl PackedOffer {
 
     /// The byte prefix of offers with this name. It sorts in name order.
     pub(crate) fn key(name: &ServiceName) -> Vec<u8> {
-        let (namespace, service) = (name.namespace().as_str(), name.service().as_str());
+        let namespace = name.namespace().as_str();
+        let service = name.service().as_str();
         let mut key = Vec::with_capacity(namespace.len() + service.len() + 64);
         // labels contain no 0 byte, so no key is a prefix of another
         for label in [namespace, service] {
@@ -147,7 +148,8 @@ impl PackedOffer {
     pub(crate) fn unpack(&self, peer: &ClusterFacts) -> ExportSummary {
         let name = self.name();
         let mut reader = self.values();
-        let (healthy, total) = (reader.number(), reader.number());
+        let healthy = reader.number();
+        let total = reader.number();
         let ports: Vec<ServicePort> = reader.list(port).collect();
         let identities = reader.list(|reader| identity(reader, peer, name.namespace())).collect();
         let localities = reader.list(|reader| locality(reader, peer)).collect();

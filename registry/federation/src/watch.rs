@@ -60,7 +60,9 @@ mod tests {
     #[test]
     fn all_watchers_of_an_instance_are_notified_that_it_is_gone() {
         let mut watch = PeerInstanceWatch::default();
-        let (a, b, instance) = (WorkloadId(1), WorkloadId(2), WorkloadId(70));
+        let a = WorkloadId(1);
+        let b = WorkloadId(2);
+        let instance = WorkloadId(70);
         watch.set(a, [(id(2), instance), (id(3), instance)]);
         assert_eq!(watch.take_changed(), [id(2), id(3)].into());
         watch.set(b, [(id(2), instance)]);

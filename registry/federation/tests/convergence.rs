@@ -224,7 +224,8 @@ impl World {
 
     fn listen(&mut self) {
         for index in 0..self.connections.len() {
-            let (node, now) = (self.connections[index].node, self.now);
+            let node = self.connections[index].node;
+            let now = self.now;
             let mut due: Vec<_> =
                 self.connections[index].queue.extract_if(.., |(at, ..)| *at <= now).collect();
             due.sort_by_key(|(at, order, _)| (*at, *order));

@@ -92,7 +92,8 @@ impl Peer {
         upserts: Vec<ExportSummary>,
     ) -> Result<ImportChange, ImportError> {
         let snapshot = Some(SnapshotPart { index, last });
-        let (epoch, to) = (Epoch(epoch), Revision(to));
+        let epoch = Epoch(epoch);
+        let to = Revision(to);
         self.say(Exports { epoch, from: Revision(0), to, snapshot, upserts, removed: Vec::new() })
     }
 
@@ -371,7 +372,8 @@ fn a_local_name_is_not_taken_over() {
 
 #[test]
 fn conflicting_port_sets_are_resolved_by_link_order() {
-    let (phx, lhr) = (facts("phx", 2, "iad", "a"), facts("lhr", 3, "lhr", "a"));
+    let phx = facts("phx", 2, "iad", "a");
+    let lhr = facts("lhr", 3, "lhr", "a");
     let older = linked(told(&lhr, 1, "80/http"), true, 5);
     let newer = linked(told(&phx, 99, "80/tcp"), true, 6);
     for peers in [vec![older.clone(), newer.clone()], vec![newer, older]] {
@@ -381,7 +383,8 @@ fn conflicting_port_sets_are_resolved_by_link_order() {
 
 #[test]
 fn false_health_does_not_raise_the_priority_of_an_offer() {
-    let (phx, lhr) = (facts("phx", 2, "phx", "a"), facts("lhr", 3, "iad", "a"));
+    let phx = facts("phx", 2, "phx", "a");
+    let lhr = facts("lhr", 3, "iad", "a");
     let (peer, change) = Peer::with(
         rules(),
         vec![
@@ -432,7 +435,8 @@ fn a_flapping_connection_is_damped() {
         [StalePolicy::ServeLast, StalePolicy::Fence, StalePolicy::EjectAfter { seconds: 4 }]
     {
         let (mut peer, _) = Peer::with(ImportRules { stale, ..rules() }, many(0..100));
-        let (mut events, mut changed) = (0, 0);
+        let mut events = 0;
+        let mut changed = 0;
         // The connection closes, reopens and is confirmed 100 times per second.
         for _ in 0..3000 {
             peer.now += Duration::from_millis(10);
@@ -459,7 +463,8 @@ fn gateways_of_a_peer_that_contradict_each_other_stay_within_the_bounds() {
         // Each gateway offers the same names under different handles.
         let offers = (0..200).map(|n| offer(node * 1000 + n, &format!("s{n}"))).collect();
         let snapshot = Some(SnapshotPart { index: 0, last: true });
-        let (from, to) = (Revision(0), Revision(1));
+        let from = Revision(0);
+        let to = Revision(1);
         let frame =
             Exports { epoch: Epoch(1), from, to, snapshot, upserts: offers, removed: Vec::new() };
         imports.handle_exports(now, NodeId(node), frame).unwrap();

@@ -132,11 +132,13 @@ struct Measured {
 fn measure(clusters: u32, services: u64, gateways: u64) -> Measured {
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
     let mut all = Vec::with_capacity(clusters as usize);
-    let (mut sync, mut bytes) = (Duration::ZERO, 0);
+    let mut sync = Duration::ZERO;
+    let mut bytes = 0;
     for cluster in 0..clusters {
         let told = told(cluster, services);
         let before = IN_USE.load(Ordering::Relaxed);
-        let (start, begun) = (Instant::now(), worked());
+        let start = Instant::now();
+        let begun = worked();
         let mut imports = PeerImports::new(ImportRules::new(facts(cluster)));
         let nodes: Vec<NodeId> = (1..=gateways).map(NodeId).collect();
         // Half of the gateways send concurrently at first, and the rest later.

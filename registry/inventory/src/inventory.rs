@@ -217,7 +217,8 @@ impl Inventory {
         change: &mut InventoryChange,
     ) {
         let key = Arc::<str>::from(name.as_str());
-        let (mut before, mut after) = (Vec::new(), Vec::new());
+        let mut before = Vec::new();
+        let mut after = Vec::new();
         let old_ports = host_ports(self.instances.get(&key).map(|old| &old.platform));
         let ports = host_ports(instance.as_ref());
         let is_unused = |index: &OwnerIndex<_, _>, port| index.get(port).is_empty();
@@ -307,7 +308,8 @@ impl Inventory {
     /// What a TCP connection to `addr` reaches. A service cannot take over the address of another
     /// service or of an instance by listing it as shared.
     pub fn owners(&self, addr: SocketAddr) -> AddressOwners<'_> {
-        let (ip, port) = (addr.ip(), addr.port());
+        let ip = addr.ip();
+        let port = addr.port();
         let instances: Vec<_> = self.instances_at(ip).map(|one| (one, port)).collect();
         let services = || self.listed(self.service_addresses.get(ip));
         let own = services().filter(|(_, one)| one.platform.addresses.contains(&ip)).last();

@@ -37,7 +37,8 @@ mod tests {
 
     #[test]
     fn order_does_not_matter_and_content_does() {
-        let (mut a, mut b) = (TableDigest::default(), TableDigest::default());
+        let mut a = TableDigest::default();
+        let mut b = TableDigest::default();
         a.add(WorkloadId(1), 1);
         a.add(WorkloadId(2), 2);
         b.add(WorkloadId(2), 2);

@@ -69,7 +69,8 @@ mod tests {
     #[test]
     fn equal_names_are_shared_and_the_interner_is_bounded() {
         let mut names = NameInterner::default();
-        let (mut a, mut b) = (row(1, &["a.b"]), row(2, &["a.b"]));
+        let mut a = row(1, &["a.b"]);
+        let mut b = row(2, &["a.b"]);
         let text = |row: &WorkloadRow| row.identity.path().as_ptr();
         let service = |row: &WorkloadRow| row.services[0].name.service().as_str().as_ptr();
         assert_ne!((text(&a), service(&a)), (text(&b), service(&b)));
@@ -80,7 +81,8 @@ mod tests {
         let mut numbers = GenerationalSet::default();
         (0..5 * GENERATION_SIZE).for_each(|mut number| numbers.intern(&mut number));
         assert!(numbers.young.len() + numbers.old.len() <= 2 * GENERATION_SIZE);
-        let (mut again, first) = (4 * GENERATION_SIZE - 1, numbers.old.len());
+        let mut again = 4 * GENERATION_SIZE - 1;
+        let first = numbers.old.len();
         numbers.intern(&mut again);
         assert!(
             numbers.young.contains(&again) && numbers.old.len() <= first,

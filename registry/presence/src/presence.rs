@@ -100,7 +100,8 @@ impl PresenceTracker {
     pub fn handle_attach(&mut self, now: Instant, mut row: WorkloadRow) -> Result<(), RowError> {
         self.advance_clock(now);
         row.check()?;
-        let (workload, limit) = (row.workload, self.config.max_rows_per_gateway);
+        let workload = row.workload;
+        let limit = self.config.max_rows_per_gateway;
         if self.own.get(workload).is_none() && self.own.len() >= limit {
             return Err(RowError::TooManyRows { workload, limit });
         }
@@ -418,7 +419,9 @@ impl LocalTable {
 
     /// One message's worth of changes after `version`, and the resulting version.
     fn changes_after(&self, version: u64, max_rows: usize) -> (Vec<RowChange>, u64) {
-        let (mut changes, mut bytes, mut to) = (Vec::new(), 0, version);
+        let mut changes = Vec::new();
+        let mut bytes = 0;
+        let mut to = version;
         for (&seq, change) in self.journal.range((Bound::Excluded(version), Bound::Unbounded)) {
             if changes.len() >= max_rows || bytes >= PresenceMessage::MAX_BYTES {
                 break;

@@ -338,7 +338,8 @@ impl PendingEvents {
 
     /// Limits each service to one event per `interval`.
     pub(crate) fn throttle(&mut self, interval: Duration, now: Instant) {
-        let (emitted, deadlines) = (BTreeMap::new(), VecDeque::new());
+        let emitted = BTreeMap::new();
+        let deadlines = VecDeque::new();
         self.throttle = (!interval.is_zero()).then_some(ServiceEventThrottle {
             interval,
             now,

@@ -43,7 +43,9 @@ fn row(number: u64) -> WorkloadRow {
 
 #[test]
 fn a_row_of_a_sibling_takes_a_few_hundred_bytes() {
-    let (start, sibling, incarnation) = (Instant::now(), NodeId(2), Incarnation(1));
+    let start = Instant::now();
+    let sibling = NodeId(2);
+    let incarnation = Incarnation(1);
     let mut core =
         PresenceTracker::new(NodeId(1), Incarnation(1), PresenceConfig::default(), start);
     core.handle_peer_up(start, sibling);

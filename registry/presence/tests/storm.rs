@@ -229,7 +229,8 @@ fn storm(weight: u16) -> World {
 
 fn check(world: &World) {
     for gateway in &world.gateways[1..] {
-        let (core, tally) = (&gateway.core, &gateway.tally);
+        let core = &gateway.core;
+        let tally = &gateway.tally;
         assert_eq!((tally.gone, tally.up, core.workload_count() as u64), (0, 0, ALL));
         assert!(core.workloads().all(|view| view.alive));
         assert!(

@@ -244,7 +244,8 @@ fn flatten_join<T>(
 }
 
 fn panicked(path: &Path) -> StoreError {
-    let (what, cause) = ("pages".to_owned(), "the storage engine panicked".to_owned());
+    let what = "pages".to_owned();
+    let cause = "the storage engine panicked".to_owned();
     StoreError::Corrupt { path: path.to_owned(), what, cause }
 }
 

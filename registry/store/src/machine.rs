@@ -118,7 +118,8 @@ impl RaftSnapshotBuilder<TypeConfig> for StateMachine {
             last_log_id: self.last_applied,
             last_membership: self.membership.clone(),
         };
-        let (catalog, head) = (self.catalog.clone(), SnapshotHeader::from(&meta));
+        let catalog = self.catalog.clone();
+        let head = SnapshotHeader::from(&meta);
         let build = self.disk.write(move |transaction| {
             let record = encode_record(RecordKind::Snapshot, &catalog)
                 .map_err(|error| crate::disk::unencodable(RecordKind::Snapshot, &error))?;
@@ -146,7 +147,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     where
         S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
-        let (mut events, mut responses) = (Vec::new(), Vec::new());
+        let mut events = Vec::new();
+        let mut responses = Vec::new();
         while let Some((entry, responder)) = entries.try_next().await? {
             let result = self.apply_one(entry, &mut events);
             responses.extend(responder.map(|responder| (responder, result)));

@@ -97,8 +97,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn unresponsiveness_in_an_earlier_term_does_not_count() {
-        let (contacts, node) = (MemberTracker::default(), NodeId(2));
-        let (short, long) = (Duration::from_secs(1), Duration::from_secs(3600));
+        let contacts = MemberTracker::default();
+        let node = NodeId(2);
+        let short = Duration::from_secs(1);
+        let long = Duration::from_secs(3600);
         contacts.record_request(node, 1);
         advance(short).await;
         assert_eq!(

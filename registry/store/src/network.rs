@@ -152,7 +152,8 @@ impl RaftNetworkV2<TypeConfig> for RaftClient {
         option: RPCOption,
     ) -> RpcResult<AppendResult<TypeConfig>> {
         // ends before the next heartbeat is due: one that is sent late renews less of the lease
-        let (term, timeout) = (rpc.vote.leader_id.term, option.soft_ttl());
+        let term = rpc.vote.leader_id.term;
+        let timeout = option.soft_ttl();
         let last = rpc.entries.last().map(|entry| entry.log_id.into());
         let record =
             |entry| encode_record(RecordKind::Entry, &LogEntry::from(entry)).map(Bytes::from);
@@ -171,7 +172,8 @@ impl RaftNetworkV2<TypeConfig> for RaftClient {
         self.record_outcome(RegistryMethod::Append, term, reply.as_ref().err());
         let reply = reply.map_err(|error| match error {
             RaftCallError::Timeout => {
-                let (id, target) = (self.shared.me.0, self.target.0);
+                let id = self.shared.me.0;
+                let target = self.target.0;
                 RPCError::Timeout(Timeout { action: RPCTypes::AppendEntries, id, target, timeout })
             }
             // makes openraft back off; an immediate retry would be refused again

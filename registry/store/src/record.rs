@@ -138,7 +138,8 @@ pub(crate) fn decode_record<T: DeserializeOwned>(
     }
     // checked after the checksum, so that a corrupt version is not mistaken for a later release
     let found = u16::from_be_bytes([head[0], head[1]]);
-    let (known, decode) = (kind.version(), || from_slice_unlimited(payload));
+    let known = kind.version();
+    let decode = || from_slice_unlimited(payload);
     let decoded = match kind {
         RecordKind::Snapshot => {
             (1..=known).contains(&found).then(|| format::in_version(found, decode))

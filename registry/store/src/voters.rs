@@ -138,7 +138,8 @@ pub fn voters_after_shutdown(
     let odd = |count: usize| count.saturating_sub(usize::from(count.is_multiple_of(2)));
     let voting: BTreeSet<NodeId> =
         ready.iter().map(|one| one.node).filter(|node| current.contains(node)).collect();
-    let (whole, most) = (odd(current.len()).min(MAX_VOTERS), odd(ready.len()));
+    let whole = odd(current.len()).min(MAX_VOTERS);
+    let most = odd(ready.len());
     let suffice = voting.len() * 2 > current.len();
     if !current.contains(&leaving) || most < whole && suffice {
         return None;
@@ -177,7 +178,8 @@ impl<'a> VoterPool<'a> {
             known.values().filter_map(|&candidate| Some((rank(candidate)?, candidate))).collect();
         ranked.sort_by_key(|(rank, candidate)| (*rank, candidate.node));
         let count = |ranks: &[u8]| ranked.iter().filter(|(rank, _)| ranks.contains(rank)).count();
-        let (stay, ready) = (count(&[0, 1]), count(&[2]));
+        let stay = count(&[0, 1]);
+        let ready = count(&[2]);
         let alive = ranked.iter().filter(|(rank, _)| matches!(rank, 0 | 3));
         let alive = alive.map(|(_, candidate)| candidate.node).collect();
         let order = ranked.into_iter().map(|(_, candidate)| candidate).collect();

@@ -50,7 +50,8 @@ impl CollectorClient {
             // zero means not compressed
             message = [&[0][..], &length, &message].concat();
         }
-        let (body, deadline) = (Bytes::from(message), Instant::now() + EXPORT_TIMEOUT);
+        let body = Bytes::from(message);
+        let deadline = Instant::now() + EXPORT_TIMEOUT;
         let mut backoff = Backoff::new(MIN_RETRY_DELAY, EXPORT_TIMEOUT);
         let mut outcome = self.attempt(&body, deadline);
         for _ in 0..retries {

@@ -206,7 +206,8 @@ mod tests {
 
     fn read(text: &str, flags: &SettingFlags) -> Result<OtlpConfig, String> {
         let file = ConfigReader::parse("a.toml", text).unwrap().with_flags(flags.clone());
-        let (config, _) = (OtlpConfig::read(&file), Sampler::read(&file));
+        let config = OtlpConfig::read(&file);
+        let _ = Sampler::read(&file);
         file.build(Some(config)).map_err(|errors| errors.to_string())
     }
 

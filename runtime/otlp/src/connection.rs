@@ -129,7 +129,8 @@ async fn handshake(
     let stream = TokioIo::new(match tls {
         Some(mut tls) => {
             tls.alpn_protocols.extend((protocol == OtlpProtocol::Grpc).then(|| b"h2".to_vec()));
-            let (connector, name) = (TlsConnector::from(Arc::new(tls)), host.to_owned());
+            let connector = TlsConnector::from(Arc::new(tls));
+            let name = host.to_owned();
             Either::Left(Box::new(connector.connect(name.try_into()?, stream).await?))
         }
         None => Either::Right(stream),

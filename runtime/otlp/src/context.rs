@@ -80,7 +80,8 @@ impl TraceContext {
         let trace_id = TraceId(from_hex(fields.next()?, 32).filter(|id| *id != 0)?);
         let span_id = SpanId::parse(fields.next()?)?;
         let flags = u32::try_from(from_hex(fields.next()?, 2)?).ok()?;
-        let (sampled, is_random) = (Some(flags & SAMPLED != 0), flags & RANDOM != 0);
+        let sampled = Some(flags & SAMPLED != 0);
+        let is_random = flags & RANDOM != 0;
         let context = Self { trace_id, span_id, sampled, is_random };
         (version > 0 || fields.next().is_none()).then_some(context)
     }
@@ -177,7 +178,8 @@ mod tests {
         assert_eq!(read(" 00-T-S-03\t"), Some(Some(true)));
         assert_eq!(read("00-T-S-02"), Some(Some(false)));
         assert_eq!(read("cc-T-S-01-later"), Some(Some(true)));
-        let (zero, upper) = (format!("00-{:032}-S-01", 0), TRACE.to_uppercase());
+        let zero = format!("00-{:032}-S-01", 0);
+        let upper = TRACE.to_uppercase();
         for text in ["", "00-T-S", "ff-T-S-01", "00-T-S-01-", "00-S-S-01", "cc-T-S-01x", &zero] {
             assert_eq!(read(text), None, "{text}");
         }
@@ -199,7 +201,8 @@ mod tests {
     proptest! {
         #[test]
         fn every_format_round_trips(trace in 1u128.., span in 1u64.., sampled: bool) {
-            let (trace_id, span_id) = (TraceId(trace), SpanId(span));
+            let trace_id = TraceId(trace);
+            let span_id = SpanId(span);
             let context =
                 TraceContext { trace_id, span_id, sampled: Some(sampled), is_random: false };
             let expected = format!("00-{trace_id}-{span_id}-0{}", u8::from(sampled));

@@ -51,7 +51,8 @@ impl SeriesReader {
             (self.family.name, self.kind) = (name.to_owned(), kind.to_owned());
             return None;
         }
-        let (sample, times) = (SampleLine::parse(line)?, self.times);
+        let sample = SampleLine::parse(line)?;
+        let times = self.times;
         let aggregation_temporality = AggregationTemporality::Cumulative.into();
         let data = match self.kind.as_str() {
             "histogram" => Data::Histogram(Histogram {
@@ -140,7 +141,8 @@ impl<'a> SampleLine<'a> {
 
 /// Reads up to the closing quote. Returns the value and the text after it.
 fn unescape(quoted: &str) -> Option<(String, &str)> {
-    let (mut value, mut chars) = (String::new(), quoted.chars());
+    let mut value = String::new();
+    let mut chars = quoted.chars();
     loop {
         match chars.next()? {
             '"' => return Some((value, chars.as_str())),
@@ -183,8 +185,8 @@ mod tests {
     type Labels = [(&'static str, String); 1];
 
     fn converted(metrics: &Metrics, name: &str) -> Data {
-        let (mut reader, mut all) =
-            (SeriesReader::new(PointTimes { start: 1, now: 2 }), Vec::new());
+        let mut reader = SeriesReader::new(PointTimes { start: 1, now: 2 });
+        let mut all = Vec::new();
         metrics.for_each_text_line(|line| all.extend(reader.read(line)));
         merge(&mut all);
         all.into_iter().find(|metric| metric.name == name).unwrap().data.unwrap()

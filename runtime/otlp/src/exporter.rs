@@ -63,7 +63,8 @@ impl OtlpExporter {
             add("failed_pushes", "Pushes of the metrics that failed", push.failed.clone());
         });
         let (running, ended) = sync_channel(0);
-        let (queue, interval) = (spans.clone(), config.interval);
+        let queue = spans.clone();
+        let interval = config.interval;
         let thread = std::thread::Builder::new().name("otlp".to_owned()).spawn(move || {
             run(&queue, export, push, interval);
             drop(running);

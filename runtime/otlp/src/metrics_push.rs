@@ -52,7 +52,8 @@ impl MetricsPush {
     /// of a histogram for each bucket.
     fn encode_all(&self) -> Vec<Vec<u8>> {
         let mut reader = SeriesReader::new(PointTimes { start: self.start, now: unix_nanos() });
-        let (mut bodies, mut batch) = (Vec::new(), Vec::new());
+        let mut bodies = Vec::new();
+        let mut batch = Vec::new();
         self.metrics.for_each_text_line(|line| {
             batch.extend(reader.read(line));
             if batch.len() == BATCH_SERIES {

@@ -37,7 +37,8 @@ impl SpanExport {
         if batch.is_empty() {
             return;
         }
-        let (count, message) = (batch.len() as u64, self.encode(batch));
+        let count = batch.len() as u64;
+        let message = self.encode(batch);
         match self.client.export(message, RETRIES) {
             Ok(rejected) => {
                 self.rejected.inc_by(rejected.min(count));

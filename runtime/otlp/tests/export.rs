@@ -128,10 +128,12 @@ fn collector(replies: Vec<CollectorReply>) -> TlsCollector {
         .with_no_client_auth()
         .with_single_cert(vec![issued.cert.der().clone()], key)
         .unwrap();
-    let ((received, requests), count) = (sync_channel(64), Arc::new(AtomicUsize::new(0)));
+    let (received, requests) = sync_channel(64);
+    let count = Arc::new(AtomicUsize::new(0));
     let router = axum::Router::new().fallback(move |request: axum::extract::Request| {
         let reply = replies.get(count.fetch_add(1, Ordering::Relaxed)).cloned();
-        let (uri, reply) = (request.uri().clone(), reply.unwrap_or(Ok(Vec::new())));
+        let uri = request.uri().clone();
+        let reply = reply.unwrap_or(Ok(Vec::new()));
         CollectorCall { uri, reply, received: received.clone() }.serve(request)
     });
     let listener = bind_tcp("collector", "", "127.0.0.1:0".parse().unwrap()).unwrap();
@@ -179,7 +181,8 @@ fn span() -> FinishedSpan {
 }
 
 fn count(metrics: &Metrics, name: &str) -> usize {
-    let (text, name) = (metrics.encode_text(), format!("causeway_otlp_{name}_total "));
+    let text = metrics.encode_text();
+    let name = format!("causeway_otlp_{name}_total ");
     text.lines().find_map(|line| line.strip_prefix(&name)).unwrap().parse().unwrap()
 }
 
@@ -251,7 +254,8 @@ fn an_unreadable_reply_is_not_retried_and_fails_only_over_grpc() {
         ("http/protobuf", long.clone(), 0),
         ("grpc", long, 1),
     ] {
-        let (collector, metrics) = (collector(vec![Ok(reply); 2]), Metrics::new());
+        let collector = collector(vec![Ok(reply); 2]);
+        let metrics = Metrics::new();
         let exporter = start(&collector.url, protocol, Some(&collector.root), &metrics).unwrap();
         exporter.spans().send(span());
         exporter.shutdown(SOON);
@@ -264,7 +268,8 @@ fn an_unreadable_reply_is_not_retried_and_fails_only_over_grpc() {
 
 #[test]
 fn a_push_continues_when_the_collector_closes_its_connections() {
-    let (listener, metrics) = (TcpListener::bind("127.0.0.1:0").unwrap(), Metrics::new());
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let metrics = Metrics::new();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let (received, requests) = sync_channel(8);
     std::thread::spawn(move || {
@@ -307,9 +312,11 @@ fn refusals_and_untrusted_collectors_count_as_failures() {
 #[test]
 fn a_stalled_collector_delays_neither_senders_nor_shutdown() {
     for protocol in PROTOCOLS {
-        let (stalled, metrics) = (TcpListener::bind("127.0.0.1:0").unwrap(), Metrics::new());
+        let stalled = TcpListener::bind("127.0.0.1:0").unwrap();
+        let metrics = Metrics::new();
         let url = format!("http://{}", stalled.local_addr().unwrap());
-        let (exporter, begun) = (start(&url, protocol, None, &metrics).unwrap(), Instant::now());
+        let exporter = start(&url, protocol, None, &metrics).unwrap();
+        let begun = Instant::now();
         (0..3 * MAX_QUEUED_SPANS).for_each(|_| exporter.spans().send(span()));
         exporter.shutdown(Duration::from_millis(10));
         // exporting the queue would take eight timeouts of 5 s

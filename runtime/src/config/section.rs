@@ -89,7 +89,8 @@ impl ConfigSection {
 
     /// The flags if any were given, otherwise the array. The array is validated either way.
     pub fn merged_list<T: ConfigValue>(&self, key: &str) -> Vec<T> {
-        let (flags, written) = (self.flags(key), self.list(key));
+        let flags = self.flags(key);
+        let written = self.list(key);
         if flags.is_empty() { written } else { flags }
     }
 

@@ -228,7 +228,9 @@ proptest! {
     fn no_text_panics(text in "[a-c=\\[\\]{}\"'.,#\n0-9 é-]{0,80}") {
         if let Ok(reader) = ConfigReader::parse("x", &text) {
             let top = reader.root();
-            let (sub, _, _) = (top.table("a"), top.list::<u8>("b"), top.tables("c"));
+            let sub = top.table("a");
+            let _ = top.list::<u8>("b");
+            let _ = top.tables("c");
             let _ = sub.optional::<String>("a");
             let _ = reader.finish().map_err(|errors| errors.to_string());
         }

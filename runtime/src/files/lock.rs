@@ -111,8 +111,8 @@ pub fn adopt_lock(dir: impl AsRef<Path>, fd: OwnedFd) -> Result<DirLock, LockErr
     let path = dir.join(LOCK_FILE);
     let failed = |source| DiskError::new("lock", &path, source);
     let mut file = File::from(fd);
-    let (given, there) =
-        (file.metadata().map_err(failed)?, std::fs::metadata(&path).map_err(failed)?);
+    let given = file.metadata().map_err(failed)?;
+    let there = std::fs::metadata(&path).map_err(failed)?;
     if (given.dev(), given.ino()) != (there.dev(), there.ino()) {
         let other = io::Error::new(
             io::ErrorKind::InvalidInput,
@@ -175,7 +175,8 @@ mod tests {
 
     #[test]
     fn a_shared_lock_holds_until_both_release_it() {
-        let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let other = tempfile::tempdir().unwrap();
         let first = lock_dir(dir.path()).unwrap();
         let shared = || first.as_fd().try_clone_to_owned().unwrap();
         let _other = lock_dir(other.path()).unwrap();

@@ -114,7 +114,8 @@ impl HandoverChannel {
     fn new(stream: UnixStream, path: &Path) -> Result<Self, HandoverError> {
         let peer = sockopt::socket_peercred(&stream)
             .map_err(|error| io_error("get the peer credentials of", path, error))?;
-        let (uid, own) = (peer.uid.as_raw(), geteuid().as_raw());
+        let uid = peer.uid.as_raw();
+        let own = geteuid().as_raw();
         if uid != own {
             return Err(HandoverError::WrongUser { path: path.to_owned(), uid, own });
         }

@@ -27,7 +27,8 @@ fn old(more: usize) -> Old {
     let offers = HandoverSet::new(Arc::new(lock_dir(dir.path()).unwrap()));
     let listener = bind_tcp("test", "--listen", "127.0.0.1:0".parse().unwrap()).unwrap();
     let datagrams = UdpSocket::bind("127.0.0.1:0").unwrap();
-    let (listen, udp) = (listener.local_addr().unwrap(), datagrams.local_addr().unwrap());
+    let listen = listener.local_addr().unwrap();
+    let udp = datagrams.local_addr().unwrap();
     offers.add("listen pay.shop".to_owned(), HandoverSocket::Tcp(listener)).unwrap();
     offers.add("dns".to_owned(), HandoverSocket::Udp(datagrams)).unwrap();
     for count in 0..more {
@@ -79,7 +80,8 @@ async fn sockets_opened_during_the_handover_are_sent_last() {
     let old = old(0);
     let taken = take(&old).await;
     let listening = || bind_tcp("test", "--listen", "127.0.0.1:0".parse().unwrap()).unwrap();
-    let (late, gone) = (listening(), listening());
+    let late = listening();
+    let gone = listening();
     let addr = late.local_addr().unwrap();
     old.offers.add("late".to_owned(), HandoverSocket::Tcp(late)).unwrap();
     old.offers.add("gone".to_owned(), HandoverSocket::Tcp(gone)).unwrap();
@@ -145,7 +147,8 @@ async fn sockets_removed_from_the_set_are_closed() {
     let dir = tempfile::tempdir().unwrap();
     let offers = HandoverSet::new(Arc::new(lock_dir(dir.path()).unwrap()));
     let listening = || bind_tcp("test", "--listen", "127.0.0.1:0".parse().unwrap()).unwrap();
-    let (first, second) = (listening(), listening());
+    let first = listening();
+    let second = listening();
     let addrs = [first.local_addr().unwrap(), second.local_addr().unwrap()];
     offers.add("first".to_owned(), HandoverSocket::Tcp(first)).unwrap();
     offers.add("second".to_owned(), HandoverSocket::Tcp(second)).unwrap();

@@ -111,7 +111,8 @@ impl ConnectionLimiter {
             }
         }
         table.last_id += 1;
-        let (id, activity) = (table.last_id, Arc::new(ConnectionActivity::new()));
+        let id = table.last_id;
+        let activity = Arc::new(ConnectionActivity::new());
         table.open.insert(id, LimiterEntry { client, activity: activity.clone() });
         Some(LimiterSlot { limit: self.clone(), id, activity })
     }

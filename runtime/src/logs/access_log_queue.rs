@@ -147,7 +147,8 @@ impl LogSink {
 /// Writes queued lines until all senders are gone.
 fn write_out(queued: &Receiver<Vec<u8>>, state: &LogQueueState, mut out: impl Write) {
     IS_WRITER.set(true);
-    let (mut next, mut reported) = (None, 0);
+    let mut next = None;
+    let mut reported = 0;
     while let Some(mut batch) = next.take().or_else(|| queued.recv().ok()) {
         let mut lines = 1;
         for line in queued.try_iter() {

@@ -45,7 +45,8 @@ struct PlacementState {
 
 impl WorkerPlacement {
     pub(super) fn new(workers: Arc<Workers>, worker: usize) -> Self {
-        let (worker, interval) = (worker.into(), workers.interval.load(Relaxed).into());
+        let worker = worker.into();
+        let interval = workers.interval.load(Relaxed).into();
         let (may_move, polls) = Default::default();
         Self(Arc::new(PlacementState { workers, worker, may_move, polls, interval }))
     }
@@ -83,7 +84,8 @@ impl WorkerPlacement {
         }
         let now = workers.interval.load(Relaxed);
         if interval.load(Relaxed) != now {
-            let (last, weight) = (interval.swap(now, Relaxed), polls.swap(0, Relaxed));
+            let last = interval.swap(now, Relaxed);
+            let weight = polls.swap(0, Relaxed);
             if let Some(to) = self.destination(worker, (last + 1 == now).then_some(weight)) {
                 self.0.worker.store(to, Relaxed);
                 workers.metrics.worker_moves.inc();
@@ -100,7 +102,8 @@ impl WorkerPlacement {
     /// heavier connection would only overload the recipient.
     fn destination(&self, from: usize, weight: Option<u64>) -> Option<usize> {
         let workers = self.0.may_move.load(Relaxed).then_some(&self.0.workers)?;
-        let (worker, active) = (workers.worker(from), workers.active.load(Relaxed));
+        let worker = workers.worker(from);
+        let active = workers.active.load(Relaxed);
         if from >= active {
             return Some(usize::try_from(workers.metrics.worker_moves.get()).ok()? % active);
         }

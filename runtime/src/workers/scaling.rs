@@ -90,7 +90,8 @@ mod tests {
     #[test]
     fn any_divisible_load_settles_within_the_limits_and_the_workers_retire_after_it() {
         for demand in (10..1000).step_by(7) {
-            let (mut scaler, mut work) = (WorkerScaler::new(2, 8), vec![demand, 0]);
+            let mut scaler = WorkerScaler::new(2, 8);
+            let mut work = vec![demand, 0];
             for round in 0..100 {
                 let loads: Vec<u64> = work.iter().map(|work| 100.min(*work)).collect();
                 let (active, transfer) = scaler.update(&loads);

@@ -39,7 +39,8 @@ async fn connections_take_turns_on_the_active_workers() {
 async fn related_tasks_move_together_unless_they_are_fixed_or_too_heavy() {
     let workers = Workers::start(2, CancellationToken::new()).unwrap();
     let [light, heavy, fixed] = [true, true, false].map(|may_move| {
-        let ((parent, parent_task), (child, child_task)) = (reporter(), reporter());
+        let (parent, parent_task) = reporter();
+        let (child, child_task) = reporter();
         workers.place(0).spawn(async move {
             if may_move {
                 allow_moves();

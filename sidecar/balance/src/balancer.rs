@@ -316,7 +316,10 @@ impl<K: Copy + Ord> Balancer<K> {
         eligible: &Eligibility,
         tier: LocalityTier,
     ) -> TierLoad {
-        let (mut total, mut available, mut in_flight, mut count) = (0.0, 0.0, 0.0, 0.0);
+        let mut total = 0.0;
+        let mut available = 0.0;
+        let mut in_flight = 0.0;
+        let mut count = 0.0;
         for (at, candidate) in
             candidates.iter().enumerate().filter(|(_, candidate)| candidate.tier == tier)
         {

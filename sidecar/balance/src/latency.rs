@@ -92,7 +92,8 @@ mod tests {
 
     #[test]
     fn one_outlier_is_ignored_but_two_count() {
-        let (mut latency, mut now) = (LatencyEstimate::default(), Instant::now());
+        let mut latency = LatencyEstimate::default();
+        let mut now = Instant::now();
         for _ in 0..5 {
             latency.sample(ms(5), BEST, now);
             now += ms(10);
@@ -111,7 +112,8 @@ mod tests {
 
     #[test]
     fn a_slow_endpoint_is_retried_with_backoff() {
-        let (mut latency, mut now) = (LatencyEstimate::default(), Instant::now());
+        let mut latency = LatencyEstimate::default();
+        let mut now = Instant::now();
         let mut waits = Vec::new();
         for _ in 0..8 {
             latency.sample(ms(50), BEST, now);

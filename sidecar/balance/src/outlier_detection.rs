@@ -203,7 +203,8 @@ mod tests {
 
     #[test]
     fn ejections_double_up_to_the_maximum_and_reset_after_recovery() {
-        let (mut outlier, mut now) = (OutlierDetector::default(), Instant::now());
+        let mut outlier = OutlierDetector::default();
+        let mut now = Instant::now();
         let settings = BalancerSettings::default();
         let mut lasted = Vec::new();
         for _ in 0..8 {
@@ -222,7 +223,8 @@ mod tests {
 
     #[test]
     fn failures_of_earlier_attempts_are_ignored() {
-        let (mut outlier, now) = (OutlierDetector::default(), Instant::now());
+        let mut outlier = OutlierDetector::default();
+        let now = Instant::now();
         let settings = BalancerSettings::default();
         let ejected_until = now + fail(&mut outlier, EndpointFault::Refused, now).unwrap();
         for _ in 0..100 {
@@ -247,7 +249,8 @@ mod tests {
     fn a_returned_endpoint_is_ejected_on_its_next_failure_unless_it_responded() {
         let settings = BalancerSettings::default();
         for answers in [false, true] {
-            let (mut outlier, now) = (OutlierDetector::default(), Instant::now());
+            let mut outlier = OutlierDetector::default();
+            let now = Instant::now();
             let ejected_until = now + fail(&mut outlier, EndpointFault::Unresponsive, now).unwrap();
             outlier.start_trial(ejected_until);
             assert!(outlier.accepted(&settings));
@@ -263,8 +266,10 @@ mod tests {
 
     #[test]
     fn a_hung_endpoint_gets_few_trials_and_only_a_response_readmits_it() {
-        let (settings, second) = (BalancerSettings::default(), Duration::from_secs(1));
-        let (mut outlier, mut now) = (OutlierDetector::default(), Instant::now());
+        let settings = BalancerSettings::default();
+        let second = Duration::from_secs(1);
+        let mut outlier = OutlierDetector::default();
+        let mut now = Instant::now();
         let hang = |outlier: &mut OutlierDetector, began: Instant| {
             outlier.failed(EndpointFault::Hung, began, began + second, 0.5, &settings)
         };
@@ -283,8 +288,9 @@ mod tests {
 
     #[test]
     fn a_trial_that_breaks_after_it_was_accepted_has_failed() {
-        let (mut outlier, now, settings) =
-            (OutlierDetector::default(), Instant::now(), BalancerSettings::default());
+        let mut outlier = OutlierDetector::default();
+        let now = Instant::now();
+        let settings = BalancerSettings::default();
         let ejected_until = now + fail(&mut outlier, EndpointFault::Refused, now).unwrap();
         outlier.start_trial(ejected_until);
         assert!(outlier.accepted(&settings));
@@ -300,7 +306,8 @@ mod tests {
 
     #[test]
     fn a_cancelled_trial_is_repeated() {
-        let (mut outlier, now) = (OutlierDetector::default(), Instant::now());
+        let mut outlier = OutlierDetector::default();
+        let now = Instant::now();
         fail(&mut outlier, EndpointFault::Refused, now).unwrap();
         outlier.start_trial(now + ms(600));
         assert!(!outlier.is_due(now + ms(700)));

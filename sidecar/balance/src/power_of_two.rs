@@ -72,7 +72,8 @@ mod tests {
 
     #[test]
     fn ties_are_broken_by_past_selections() {
-        let (a, b) = (cost(0.010, 1.0, 3.0), cost(0.019, 1.9, 4.0));
+        let a = cost(0.010, 1.0, 3.0);
+        let b = cost(0.019, 1.9, 4.0);
         assert!(a.beats(&b) && !b.beats(&a));
         let b = cost(0.019, 1.9, 2.0);
         assert!(!a.beats(&b) && b.beats(&a));
@@ -110,7 +111,8 @@ mod tests {
             a in (0.0f64..1.0, 0.01f64..9.0, 0.0f64..9.0),
             b in (0.0f64..1.0, 0.01f64..9.0, 0.0f64..9.0)
         ) {
-            let (a, b) = (cost(a.0, a.1, a.2), cost(b.0, b.1, b.2));
+            let a = cost(a.0, a.1, a.2);
+            let b = cost(b.0, b.1, b.2);
             prop_assert!(!(a.beats(&b) && b.beats(&a)));
         }
     }

@@ -184,7 +184,9 @@ impl Spillover {
         };
         let has_new = parts.iter().any(is_new);
         let lost = parts.iter().filter(|part| !part.offered).map(|part| part.entry.share);
-        let (mut left, mut lost, mut released) = (1.0, lost.sum::<f64>(), 0.0);
+        let mut left = 1.0;
+        let mut lost = lost.sum::<f64>();
+        let mut released = 0.0;
         for part in parts {
             if is_new(part) || !has_new {
                 released += std::mem::take(&mut lost);
@@ -231,8 +233,8 @@ mod tests {
             available,
             in_flight: 0.0,
         };
-        let (mut spillover, start) =
-            (Spillover::new(&BalancerSettings::default(), 1.0), Instant::now());
+        let mut spillover = Spillover::new(&BalancerSettings::default(), 1.0);
+        let start = Instant::now();
         assert_eq!(spillover.step(&[load(1, 0.0), load(5, 3.0)], start), [0.0, 1.0]);
         for (second, far, expected) in [(1, 5, 0.2), (2, 6, 0.4), (3, 5, 0.6)] {
             let now = start + Duration::from_secs(second);

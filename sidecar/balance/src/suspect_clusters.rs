@@ -89,7 +89,8 @@ mod tests {
 
     #[test]
     fn a_single_unresponsive_endpoint_is_at_fault() {
-        let (mut suspects, now) = (SuspectClusters::default(), Instant::now());
+        let mut suspects = SuspectClusters::default();
+        let now = Instant::now();
         assert!(suspects.suspect('a', Some((1, now)), now) && suspects.contains('a'));
         assert!(!suspects.suspect('a', Some((2, now)), now));
         assert!(!suspects.suspect('a', Some((1, now)), now));
@@ -103,7 +104,8 @@ mod tests {
 
     #[test]
     fn endpoints_are_not_at_fault_for_a_cluster_outage() {
-        let (mut suspects, now) = (SuspectClusters::default(), Instant::now());
+        let mut suspects = SuspectClusters::default();
+        let now = Instant::now();
         suspects.suspect('a', Some((1, now)), now);
         assert_eq!(
             suspects.on_response('a', Some(2), now + Duration::from_secs(10)),
@@ -114,7 +116,8 @@ mod tests {
 
     #[test]
     fn memory_is_bounded() {
-        let (mut suspects, now) = (SuspectClusters::default(), Instant::now());
+        let mut suspects = SuspectClusters::default();
+        let now = Instant::now();
         for key in 0..1000 {
             suspects.suspect('a', Some((key, now)), now);
         }

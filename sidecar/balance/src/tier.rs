@@ -106,7 +106,8 @@ mod tests {
         fn a_longer_path_is_never_in_a_nearer_class(
             one in 0u64..10_000_000, more in 0u64..10_000_000
         ) {
-            let (near, far) = (Duration::from_micros(one), Duration::from_micros(one + more));
+            let near = Duration::from_micros(one);
+            let far = Duration::from_micros(one + more);
             prop_assert!(path_class(None, near) <= path_class(None, far));
         }
 

@@ -66,7 +66,8 @@ mod tests {
         assert_eq!(volume.class(), TrafficClass::Small);
         volume.record_progress(8 << 20);
         assert_eq!(volume.class(), TrafficClass::Bulk);
-        let (mut whole, before) = (TrafficVolume::default(), volume.average);
+        let mut whole = TrafficVolume::default();
+        let before = volume.average;
         whole.record_end(16 << 20);
         volume.record_end(0);
         assert!(

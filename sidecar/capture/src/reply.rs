@@ -150,7 +150,8 @@ mod tests {
     #[test]
     fn headers_have_a_valid_udp_checksum() {
         for (from, to) in [("240.0.0.9:9001", "127.0.0.1:9001"), ("[fd9c::9]:53", "[::1]:40000")] {
-            let (from, to) = (from.parse().unwrap(), to.parse().unwrap());
+            let from = from.parse().unwrap();
+            let to = to.parse().unwrap();
             for payload in [&b""[..], b"a", b"ab", &[0xff; 1401]] {
                 let mut buffer = [0; MAX_HEADERS_LEN];
                 let headers = headers(&mut buffer, from, to, payload).unwrap();

@@ -235,7 +235,8 @@ mod tests {
             assert_eq!(spec(text).families_of(ipv6), IpFamilies { v4, v6 }, "{text}, {ipv6}");
         }
         // DNS answers, listeners and their sockets all follow the host's IPv6 support.
-        let (here, spec) = (loopback_has_ipv6(), spec(""));
+        let here = loopback_has_ipv6();
+        let spec = spec("");
         assert_eq!(
             (spec.dns().ipv6, spec.families().v6, spec.dns_addresses().len() == 2),
             (here, here, here)

@@ -223,7 +223,8 @@ impl FromStr for HealthCheck {
             Some(("http", path)) if is_path(path) => (HealthCheckKind::Http, Some(path.to_owned())),
             _ => return Err(error()),
         };
-        let (service, kind) = (Some(service), Some(kind));
+        let service = Some(service);
+        let kind = Some(kind);
         let settings = HealthCheckSettings { service, port, kind, path, ..Default::default() };
         Self::new(settings).ok_or_else(error)
     }

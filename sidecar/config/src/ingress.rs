@@ -79,9 +79,11 @@ impl IngressSettings {
     }
 
     fn check(&self, file: &ConfigSection) {
-        let (mut hosts, mut is_plain) = (BTreeSet::new(), BTreeMap::new());
+        let mut hosts = BTreeSet::new();
+        let mut is_plain = BTreeMap::new();
         for (protocol, spec) in self.entries() {
-            let (key, addr) = (protocol.flag().trim_start_matches('-'), spec.listen.addr);
+            let key = protocol.flag().trim_start_matches('-');
+            let addr = spec.listen.addr;
             let plain = protocol == IngressProtocol::Http;
             if *is_plain.entry(addr).or_insert(plain) != plain {
                 file.reject(key, format!("{addr} already serves plain HTTP: use another port"));

@@ -103,9 +103,11 @@ mod tests {
 
     #[test]
     fn policies_apply_on_commit_and_older_ones_are_ignored() {
-        let (mut one, mut two, mut access) =
-            (PendingPolicies::default(), PendingPolicies::default(), ServedPolicies::default());
-        let (pay, web) = ("pay.shop".parse().unwrap(), "web.shop".parse().unwrap());
+        let mut one = PendingPolicies::default();
+        let mut two = PendingPolicies::default();
+        let mut access = ServedPolicies::default();
+        let pay = "pay.shop".parse().unwrap();
+        let web = "web.shop".parse().unwrap();
         assert!(one.insert(received("pay.shop", 1)) && two.insert(received("pay.shop", 2)));
         assert!(access.update(one.commit(&known(5, &["pay.shop", "web.shop"]))));
         assert_eq!((access.get(&pay).unwrap().clusters.len(), access.get(&web)), (1, None));
@@ -119,8 +121,8 @@ mod tests {
 
     #[test]
     fn an_older_gateway_opens_only_services_without_known_policies() {
-        let (service, mut access): (ServiceName, _) =
-            ("pay.shop".parse().unwrap(), ServedPolicies::default());
+        let service: ServiceName = "pay.shop".parse().unwrap();
+        let mut access = ServedPolicies::default();
         assert!(access.get(&service).is_none());
         assert!(
             access.default_open([service.clone()].into_iter()) && access.get(&service).is_some()

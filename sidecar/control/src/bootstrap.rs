@@ -211,7 +211,8 @@ fn new_enroller(
     let pin = config.credential.as_ref().map(JoinCredential::pin);
     let hosts = dial::hosts(gateways, pin.as_ref());
     if let (true, Some(credential), Some(pin)) = (hosts.is_empty(), &config.credential, pin) {
-        let (with, command) = (credential.to_string(), credential.create_command());
+        let with = credential.to_string();
+        let command = credential.create_command();
         return Err(BootstrapError::NoGateway { with, cluster: pin.cluster, command });
     }
     let svid = identity.map(SvidSource::new);

@@ -56,7 +56,8 @@ impl ControlStream {
     ) -> Result<Self, ControlStreamError> {
         let handshake = async {
             let (send, recv) = connection.open_bi().await.map_err(FrameError::Connection)?;
-            let (mut writer, mut reader) = (FrameWriter::new(send), FrameReader::new(recv));
+            let mut writer = FrameWriter::new(send);
+            let mut reader = FrameReader::new(recv);
             let hello = Hello { version: own_version(), workload };
             writer.send(&ToGateway::from(hello)).await?;
             match reader.next::<ToSidecar>().await? {

@@ -41,7 +41,8 @@ impl DryRunBuffer {
 
     /// Restores a report that could not be sent.
     pub(crate) fn put_back(&self, report: DryRunReport) {
-        let (mut tally, now) = (self.0.lock(), Instant::now());
+        let mut tally = self.0.lock();
+        let now = Instant::now();
         report.refusals.into_iter().for_each(|refusal| tally.add(now, refusal));
         tally.add_others(report.others);
     }

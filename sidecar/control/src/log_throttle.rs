@@ -31,7 +31,8 @@ mod tests {
 
     #[test]
     fn one_message_passes_in_each_period() {
-        let (start, second) = (Instant::now(), Duration::from_secs(1));
+        let start = Instant::now();
+        let second = Duration::from_secs(1);
         let mut throttle = MessageThrottle::new(5 * second);
         let passed: Vec<u32> = (0..12).filter(|&n| throttle.allow(start + second * n)).collect();
         assert_eq!(passed, [0, 5, 10]);

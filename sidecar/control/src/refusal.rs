@@ -108,7 +108,8 @@ mod tests {
 
     #[test]
     fn a_persistent_refusal_is_fatal_if_the_registry_has_a_leader() {
-        let (start, ms) = (Instant::now(), Duration::from_millis);
+        let start = Instant::now();
+        let ms = Duration::from_millis;
         let lasts = RefusalSeverity::FatalIfPersistent;
         let mut verdict = RefusalTracker::default();
         assert!(verdict.is_fatal(RefusalSeverity::Fatal, start, start + ms(900)));

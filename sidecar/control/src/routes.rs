@@ -141,7 +141,8 @@ mod tests {
             created: Revision(1),
             spec: spec.into(),
         };
-        let (service, routes) = ("pay.shop".parse().unwrap(), names.iter().map(view).collect());
+        let service = "pay.shop".parse().unwrap();
+        let routes = names.iter().map(view).collect();
         ServiceRoutes { service, revision: Revision(revision), routes }
     }
 
@@ -175,7 +176,8 @@ mod tests {
 
     #[test]
     fn a_service_without_routes_is_not_stored() {
-        let (mut routes, service) = (RouteCache::default(), "pay.shop".parse().unwrap());
+        let mut routes = RouteCache::default();
+        let service = "pay.shop".parse().unwrap();
         let known = RouteUpdates::default().insert(A, received(5, &["a.shop"])).unwrap();
         assert!(!routes.set(&service, Arc::default()) && routes.set(&service, Arc::clone(&known)));
         assert!(!routes.set(&service, known) && routes.get(&service).is_some());

@@ -132,7 +132,9 @@ mod tests {
     fn pending_bundles_override_trusted_ones_and_unlisted_ones_are_dropped() {
         let ca =
             |domain: &str| ClusterCa::create(&domain.parse().unwrap(), SystemTime::now()).unwrap();
-        let (iad, phx, lhr) = (ca("iad.mesh"), ca("phx.mesh"), ca("lhr.mesh"));
+        let iad = ca("iad.mesh");
+        let phx = ca("phx.mesh");
+        let lhr = ca("lhr.mesh");
         let store = BundleStore::new();
         for known in [&iad, &phx] {
             store.set(known.bundle()).unwrap();

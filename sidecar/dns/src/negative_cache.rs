@@ -43,7 +43,8 @@ mod tests {
 
     #[test]
     fn entries_expire_and_are_bounded() {
-        let (absent, now) = (NegativeCache::new(Duration::from_secs(5)), Instant::now());
+        let absent = NegativeCache::new(Duration::from_secs(5));
+        let now = Instant::now();
         let name = |n: usize| format!("s{n}.shop").parse::<VipName>().unwrap();
         for n in 0..MAX_ENTRIES + 10 {
             absent.insert(name(n), now);

@@ -134,7 +134,8 @@ fn spawn_tasks(
         socket.set_nonblocking(true)?;
         tasks.spawn(listener.clone().serve(tokio::net::TcpListener::from_std(socket)?));
     }
-    let (handler, stop) = (Arc::clone(handler), stop.clone());
+    let handler = Arc::clone(handler);
+    let stop = stop.clone();
     tasks.spawn(async move {
         if let Some(forwarder) = handler.forwarder() {
             forwarder.watch_for_loops(&stop).await;

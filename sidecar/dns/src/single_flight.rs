@@ -67,13 +67,14 @@ mod tests {
 
     #[tokio::test]
     async fn identical_calls_share_one_result() {
-        let (flights, runs) =
-            (Arc::new(SingleFlight::<u8, u8>::default()), Arc::new(AtomicUsize::new(0)));
+        let flights = Arc::new(SingleFlight::<u8, u8>::default());
+        let runs = Arc::new(AtomicUsize::new(0));
         let (open, gate) = watch::channel(false);
         let tasks: Vec<_> = (0..10)
             .map(|_| {
-                let (flights, runs, mut gate) =
-                    (Arc::clone(&flights), Arc::clone(&runs), gate.clone());
+                let flights = Arc::clone(&flights);
+                let runs = Arc::clone(&runs);
+                let mut gate = gate.clone();
                 tokio::spawn(async move {
                     let work = async {
                         gate.wait_for(|open| *open).await.unwrap();

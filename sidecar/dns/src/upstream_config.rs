@@ -111,7 +111,8 @@ fn parse(address: &str) -> Option<SocketAddr> {
 
 /// Whether traffic to `upstream` would reach a socket bound to `listen`.
 fn reaches_listener(upstream: SocketAddr, listen: SocketAddr) -> bool {
-    let (to, at) = (upstream.ip().to_canonical(), listen.ip().to_canonical());
+    let to = upstream.ip().to_canonical();
+    let at = listen.ip().to_canonical();
     // This server's sockets on `::` are IPv6-only.
     let any = at.is_unspecified() && at.is_ipv4() == to.is_ipv4();
     let reaches = to == at || (any && (to.is_unspecified() || is_local(to)));
@@ -144,7 +145,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("resolv.conf");
         std::fs::write(&path, "nameserver 127.0.0.1\n").unwrap();
-        let (from, listen) = (DnsUpstreams::ResolvConf(path.clone()), addresses(&["127.0.0.1:53"]));
+        let from = DnsUpstreams::ResolvConf(path.clone());
+        let listen = addresses(&["127.0.0.1:53"]);
         assert_eq!(upstreams(&from, &listen).unwrap_err().reason(), "dns-loop");
         std::fs::write(backup_path(&path), "nameserver 127.0.0.1\nnameserver 192.0.2.1\n").unwrap();
         assert_eq!(upstreams(&from, &listen).unwrap(), addresses(&["192.0.2.1:53"]));

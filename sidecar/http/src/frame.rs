@@ -231,7 +231,8 @@ impl HttpFrameDecoder {
                 *left -= more.len();
                 so_far.extend_from_slice(&more);
                 if *left == 0 {
-                    let (kind, payload) = (*kind, mem::take(so_far).freeze());
+                    let kind = *kind;
+                    let payload = mem::take(so_far).freeze();
                     return Ok(Some(self.complete_frame(kind, payload)));
                 }
             }
@@ -333,7 +334,8 @@ impl HeadCodec for RequestHead {
     }
 
     fn read(mut bytes: Bytes) -> Result<Self, HeadError> {
-        let (flags, version) = (read_u8(&mut bytes)?, read_u8(&mut bytes)?);
+        let flags = read_u8(&mut bytes)?;
+        let version = read_u8(&mut bytes)?;
         let method =
             Method::from_bytes(&read_text(&mut bytes)?).map_err(|_| HeadError("invalid method"))?;
         let authority = parse_authority(read_text(&mut bytes)?)?;

@@ -337,7 +337,8 @@ pub(crate) fn strip_hop_by_hop(headers: &mut HeaderMap) {
 fn remove_headers(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> bool) {
     let mut unwanted = headers.keys().filter(|name| is_unwanted(name.as_str())).cloned();
     // most messages have at most one, which needs no allocation
-    let (first, rest): (_, Vec<_>) = (unwanted.next(), unwanted.collect());
+    let first = unwanted.next();
+    let rest: Vec<_> = unwanted.collect();
     first.into_iter().chain(rest).for_each(|name| drop(headers.remove(name)));
 }
 
@@ -388,7 +389,8 @@ pub fn join_cookies(headers: &mut HeaderMap) {
 /// differently.
 fn authority(uri: &Uri, headers: &mut HeaderMap) -> Result<Option<Authority>, &'static str> {
     let mut hosts = headers.get_all(HOST).iter();
-    let (host, more) = (hosts.next().cloned(), hosts.next().is_some());
+    let host = hosts.next().cloned();
+    let more = hosts.next().is_some();
     if more {
         return Err("more than one Host header");
     }

@@ -107,7 +107,8 @@ impl HttpRefusal {
 
     /// Builds the response that `hop` sends. A gRPC response always has HTTP status 200.
     pub fn to_response(&self, hop: RefusingHop, grpc: bool) -> (StatusCode, HeaderMap, Bytes) {
-        let (status, mut headers) = (self.status(), HeaderMap::with_capacity(8));
+        let status = self.status();
+        let mut headers = HeaderMap::with_capacity(8);
         headers.insert(REASON, HeaderValue::from_static(self.reason));
         headers.insert(HOP, HeaderValue::from_static(hop.as_str()));
         if status == StatusCode::UNAUTHORIZED {

@@ -58,8 +58,10 @@ fn write_or_dash(line: &mut String, value: Option<impl fmt::Display>) -> fmt::Re
 }
 
 fn write_time(line: &mut String, at: OffsetDateTime) -> fmt::Result {
-    let (month, (hour, minute, second)) = (at.month().to_string(), at.to_hms());
-    let (day, year) = (at.day(), at.year());
+    let month = at.month().to_string();
+    let (hour, minute, second) = at.to_hms();
+    let day = at.day();
+    let year = at.year();
     write!(line, " [{day:02}/{month:.3}/{year}:{hour:02}:{minute:02}:{second:02} +0000] ")
 }
 
@@ -84,7 +86,8 @@ mod tests {
 
     #[test]
     fn requests_and_connections_have_apaches_fields() {
-        let (metrics, (_trigger, drain)) = (SidecarMetrics::default(), Drain::new());
+        let metrics = SidecarMetrics::default();
+        let (_trigger, drain) = Drain::new();
         let format = Some(AccessLogFormat::Combined);
         metrics.access_log.configure(&AccessLogConfig { format, ..AccessLogConfig::default() });
         let mut entry =

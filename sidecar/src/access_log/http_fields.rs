@@ -43,7 +43,8 @@ impl HttpLogFields {
     pub(crate) fn from_request<B>(request: &Request<B>) -> Self {
         let host = request.uri().authority().map(Authority::as_str);
         let host = host.or_else(|| request.headers().get(HOST)?.to_str().ok()).map(str::to_owned);
-        let (method, version) = (request.method().clone(), request.version());
+        let method = request.method().clone();
+        let version = request.version();
         Self { method, version, host, path: request.uri().path().to_owned(), ..Self::default() }
     }
 

@@ -13,8 +13,8 @@ use tracing::Level;
 impl AccessLogEntry {
     /// Writes the line of this entry, which ended after `duration`, if it is wanted.
     pub(super) fn write_line(&self, failure: Option<FailureReason>, duration: Duration) {
-        let (log, status) =
-            (&self.metrics.access_log, self.http.as_deref().and_then(HttpLogFields::status_code));
+        let log = &self.metrics.access_log;
+        let status = self.http.as_deref().and_then(HttpLogFields::status_code);
         if !tracing::enabled!(target: "access", Level::INFO)
             || !log.keeps(self.trace.id, status, failure.is_some(), self.started + duration)
         {
@@ -38,7 +38,8 @@ impl AccessLogEntry {
             |of: &Option<(ClusterId, WorkloadId)>| of.map(|(_, instance)| instance.to_string());
         let cluster = |of: &Option<(ClusterId, WorkloadId)>| of.map(|(cluster, _)| cluster.get());
         let names = [&self.src, &self.dst_identity].map(|of| self.cluster_name(of.as_ref()));
-        let ((to_mesh, from_mesh), trace_id) = (self.meter.bytes(), self.trace.id.hex());
+        let (to_mesh, from_mesh) = self.meter.bytes();
+        let trace_id = self.trace.id.hex();
         tracing::info!(
             target: "access",
             direction = self.direction.as_str(),

@@ -69,7 +69,8 @@ impl ByteMeter {
     /// Adds its bytes so far, and all later ones, to the result of `open`, unless it already does.
     pub(super) fn open_with(&self, open: impl FnOnce() -> OpenTraffic) {
         self.open.get_or_init(|| {
-            let (open, (to_server, to_client)) = (open(), self.bytes_to_server_and_client());
+            let open = open();
+            let (to_server, to_client) = self.bytes_to_server_and_client();
             open.add_to_server(to_server);
             open.add_to_client(to_client);
             open
@@ -191,7 +192,8 @@ pub(crate) async fn wait_unchanged<T: PartialEq>(limit: Duration, count: impl Fn
     if limit.is_zero() {
         return std::future::pending().await;
     }
-    let (mut before, mut checks) = (count(), 0);
+    let mut before = count();
+    let mut checks = 0;
     while checks < IDLE_CHECKS {
         sleep(limit / IDLE_CHECKS).await;
         let now = count();

@@ -60,8 +60,8 @@ impl AccessLogEntry {
 
     /// The record of this entry, which ended after `duration`.
     pub(super) fn to_record(&self, duration: Duration) -> TrafficRecord<'_> {
-        let (http, (bytes_to_server, bytes_to_client)) =
-            (self.http.as_ref(), self.meter.bytes_to_server_and_client());
+        let http = self.http.as_ref();
+        let (bytes_to_server, bytes_to_client) = self.meter.bytes_to_server_and_client();
         let timeline = if self.is_relayed_tcp() { Some(&self.meter.timeline) } else { None };
         let is_reset_by_caller =
             self.as_request(duration).is_some_and(|request| request.is_reset_by_caller());
@@ -108,7 +108,8 @@ impl AccessLogEntry {
     }
 
     fn as_request(&self, duration: Duration) -> Option<EndedRequest<'_>> {
-        let (reason, started) = (self.reason, self.started);
+        let reason = self.reason;
+        let started = self.started;
         let (_, response_bytes) = self.meter.bytes_to_server_and_client();
         Some(EndedRequest {
             http: self.http.as_deref()?,

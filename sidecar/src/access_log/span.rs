@@ -39,7 +39,8 @@ impl AccessLogEntry {
         let Some(http) = self.http.as_ref() else {
             return;
         };
-        let (latency, now) = (http.response_time.unwrap_or(duration), self.started + duration);
+        let latency = http.response_time.unwrap_or(duration);
+        let now = self.started + duration;
         let Some(cause) = tracer.select(&self.trace, failure.is_some(), latency, now) else {
             return;
         };

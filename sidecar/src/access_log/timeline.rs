@@ -60,7 +60,8 @@ impl ConnectionTimeline {
 
     /// Whether an error at the `end` interrupted nothing.
     pub(super) fn is_idle(&self, end: Duration) -> bool {
-        let (asked, answered) = (self.caller_sent.get(), self.server_sent.get());
+        let asked = self.caller_sent.get();
+        let answered = self.server_sent.get();
         // applications often reset a connection that one side has already finished with
         let is_over = self.has_server_closed_first.load(Relaxed)
             || self.caller_closed.get() >= answered.or(Some(Duration::ZERO));
@@ -72,7 +73,8 @@ impl ConnectionTimeline {
     /// What the caller was waiting for at the `end`, if neither the mesh nor a reset by the server
     /// ended the connection.
     pub(super) fn missing_response(&self, end: Duration) -> Option<MissingResponse> {
-        let (asked, answered) = (self.caller_sent.get(), self.server_sent.get());
+        let asked = self.caller_sent.get();
+        let answered = self.server_sent.get();
         if self.has_server_closed_first.load(Relaxed) {
             let failure = FailureReason::Mesh("upstream-closed");
             return (asked.is_some() && answered.is_none()).then_some(MissingResponse {
@@ -84,7 +86,8 @@ impl ConnectionTimeline {
         let closed = self.caller_closed.get().unwrap_or(end);
         let waited = closed.saturating_sub(asked.unwrap_or_default());
         let has_waited = waited >= DEFAULT_PATIENCE;
-        let (is_stuck, is_late) = (closed + QUIET <= end, self.has_late_response.load(Relaxed));
+        let is_stuck = closed + QUIET <= end;
+        let is_late = self.has_late_response.load(Relaxed);
         let is_expected = match (asked, answered) {
             (Some(_), None) => is_late || is_stuck && has_waited,
             // a check of the port does not wait for the greeting

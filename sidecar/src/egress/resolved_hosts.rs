@@ -42,7 +42,8 @@ impl ResolvedHosts {
 
     /// Records an answer. Drops the older half of the addresses if there are too many.
     pub(crate) fn insert(&self, host: &str, ips: impl Iterator<Item = IpAddr>) {
-        let (all, host) = (&mut self.index.lock().names, Arc::<str>::from(host));
+        let all = &mut self.index.lock().names;
+        let host = Arc::<str>::from(host);
         for ip in ips {
             let names = all.entry(ip.to_canonical()).or_default();
             names.retain(|(name, _)| *name != host);
@@ -100,7 +101,8 @@ impl ResolvedHosts {
     /// Makes the lookup of `host` return what `answer` does.
     #[cfg(test)]
     pub(crate) fn mock(&self, host: &str, answer: impl Future<Output = IpAddr> + Send + 'static) {
-        let (hosts, name) = (self.clone(), host.to_owned());
+        let hosts = self.clone();
+        let name = host.to_owned();
         let lookup = answer.map(move |ip| hosts.insert(&name, [ip].into_iter())).boxed().shared();
         self.index.lock().lookups.insert(host.to_owned(), (lookup, Instant::now()));
     }

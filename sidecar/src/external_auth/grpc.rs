@@ -37,8 +37,8 @@ pub(super) fn request(
 }
 
 fn describe(spec: &ExternalAuth, subject: &AuthSubject<'_>) -> CheckedHttp {
-    let (parts, allowed) =
-        (subject.parts, spec.grpc.as_ref().map_or(&[][..], |grpc| &grpc.allowed_headers));
+    let parts = subject.parts;
+    let allowed = spec.grpc.as_ref().map_or(&[][..], |grpc| &grpc.allowed_headers);
     let pseudo = [
         (":method", parts.method.as_str()),
         (":authority", subject.host()),
@@ -245,7 +245,8 @@ mod tests {
         let spec = serde_json::from_str(spec).unwrap();
         let framed =
             |message: &[u8]| [&[0, 0, 0, 0, message.len().try_into().unwrap()], message].concat();
-        let (ok, allowed) = (headers(&[("grpc-status", "0")]), framed(ALLOWED));
+        let ok = headers(&[("grpc-status", "0")]);
+        let allowed = framed(ALLOWED);
         let mut request = headers(&[("authorization", "a"), ("x-user", "forged")]);
         read(&spec, &ok, &allowed).ok().unwrap().apply(&mut request);
         assert_eq!(request, headers(&[("x-user", "ann")]));

@@ -174,7 +174,9 @@ fn local_redirect(url: &Uri, response: &Response<()>) -> Option<Uri> {
         return None;
     }
     let location = response.headers().get(LOCATION)?;
-    let (location, scheme, host) = (location.to_str().ok()?, url.scheme()?, url.authority()?);
+    let location = location.to_str().ok()?;
+    let scheme = url.scheme()?;
+    let host = url.authority()?;
     let next = match location {
         _ if location.starts_with("http://") || location.starts_with("https://") => {
             location.to_owned()
@@ -190,7 +192,8 @@ fn local_redirect(url: &Uri, response: &Response<()>) -> Option<Uri> {
 /// Resolves a `relative` path against `base` (RFC 3986 section 5.2.3).
 fn resolve_relative<'a>(base: &'a str, relative: &str) -> String {
     let parent = |path: &'a str| path.rsplit_once('/').map_or("", |(parent, _)| parent);
-    let (mut directory, mut rest) = (parent(base), relative.trim_start_matches("./"));
+    let mut directory = parent(base);
+    let mut rest = relative.trim_start_matches("./");
     while let Some(above) = rest.strip_prefix("../") {
         (directory, rest) = (parent(directory), above);
     }

@@ -34,14 +34,17 @@ fn run_ports(ports: &[(u16, SocketAddr)], more: &str) -> Running {
         ports.iter().map(|(port, addr)| format!("pay.shop:{port}={addr}")).collect();
     let text = format!("state-dir = \"/s\"\nserve = {serve:?}\n{more}");
     let config = SidecarConfig::from_toml(Path::new("x"), &text, Default::default()).unwrap();
-    let (app, tasks, readiness) = (AppConnector::new(&config), Tasks::new(), Readiness::new());
+    let app = AppConnector::new(&config);
+    let tasks = Tasks::new();
+    let readiness = Readiness::new();
     let refusing = RefusingPorts::default();
     let (said, told) = watch::channel(None);
     let said = Mutex::new(said);
     let tell: HealthCallback = Arc::new(move |_, health| {
         said.lock().unwrap().send_replace(Some(health));
     });
-    let (metrics, text) = (HealthMetrics::default(), Metrics::new());
+    let metrics = HealthMetrics::default();
+    let text = Metrics::new();
     text.registry(|registry| metrics.register(registry));
     start(&config, &app, &refusing, tell, &metrics, &tasks, &readiness);
     Running { told, readiness, text, app, tasks }
@@ -197,7 +200,8 @@ async fn passive_health_reports_a_refusal_and_the_recovery() {
 
 #[tokio::test]
 async fn a_closed_port_does_not_make_the_others_unhealthy() {
-    let ((open, web), (closed, metrics)) = (listener().await, listener().await);
+    let (open, web) = listener().await;
+    let (closed, metrics) = listener().await;
     drop(closed);
     let mut running = run_ports(&[(80, web), (9090, metrics)], "");
     running.app.dial_from(&service(), 9090, &[], SOON).await.unwrap_err();
@@ -221,7 +225,8 @@ async fn a_closed_port_does_not_make_the_others_unhealthy() {
 
 #[tokio::test]
 async fn a_stopped_application_is_detected_on_any_port() {
-    let ((web, one), (metrics, two)) = (listener().await, listener().await);
+    let (web, one) = listener().await;
+    let (metrics, two) = listener().await;
     drop((web, metrics));
     let mut running = run_ports(&[(80, one), (9090, two)], "");
     running.app.dial_from(&service(), 9090, &[], SOON).await.unwrap_err();
@@ -280,7 +285,8 @@ async fn a_closed_port_is_unhealthy_from_the_start() {
         let text = format!("state-dir = \"/s\"\nserve = [{serve}]");
         SidecarConfig::from_toml(Path::new("x"), &text, Default::default()).unwrap()
     };
-    let (up, down) = (format!("\"pay.shop:80={listens}\""), format!("\"pay.shop:81={closed}\""));
+    let up = format!("\"pay.shop:80={listens}\"");
+    let down = format!("\"pay.shop:81={closed}\"");
     for (serve, health) in [
         (up.clone(), Health::Healthy),
         (down.clone(), Health::Unhealthy),
@@ -301,7 +307,8 @@ async fn a_closed_port_is_unhealthy_from_the_start() {
     let tell: HealthCallback = Arc::new(move |_, health| {
         let _ = tell.send(health);
     });
-    let (app, tasks) = (AppConnector::new(&config), Tasks::new());
+    let app = AppConnector::new(&config);
+    let tasks = Tasks::new();
     start(&config, &app, &refusing, tell, &HealthMetrics::default(), &tasks, &Readiness::new());
     let _listener = again(closed).await;
     assert_eq!(timeout(SOON, told.recv()).await.unwrap(), Some(Health::Healthy));

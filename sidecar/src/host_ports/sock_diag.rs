@@ -76,7 +76,8 @@ fn look_up(from: SocketAddr, to: SocketAddr) -> Option<[u8; 256]> {
     }
     // INET_DIAG_NOCOOKIE
     request[64..].fill(0xff);
-    let (socket, mut buffer) = (open()?, [0; 256]);
+    let socket = open()?;
+    let mut buffer = [0; 256];
     send(&socket, &request, SendFlags::empty()).ok()?;
     recv(&socket, &mut buffer, RecvFlags::empty()).ok()?;
     Some(buffer)

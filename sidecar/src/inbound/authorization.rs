@@ -175,7 +175,8 @@ impl From<StreamRefusal> for RequestRejection {
 impl AdmittedRequest {
     /// Starts a request that has yet to be authorized.
     pub(super) fn new(head: RequestHead) -> Result<Self, StreamRefusal> {
-        let (target, began) = (head.target().map_err(|error| violation(&error))?, unix_now());
+        let target = head.target().map_err(|error| violation(&error))?;
+        let began = unix_now();
         Ok(Self {
             head,
             target,
@@ -223,11 +224,13 @@ impl AdmittedRequest {
         peer: &PeerConnection,
         header: &StreamHeader,
     ) -> StreamRefusal {
-        let (service, port) = (&header.service, PortKey::tcp(header.port));
+        let service = &header.service;
+        let port = PortKey::tcp(header.port);
         let refuses = |policy: &Arc<InboundPolicy>| {
             let mut user = None;
             if policy.reads_tokens(service) {
-                let (headers, first) = (&self.head.headers, self.user.as_deref());
+                let headers = &self.head.headers;
+                let first = self.user.as_deref();
                 match inbound.end_users.reverify(policy, service, headers, first, self.began) {
                     Ok(verified) => user = verified,
                     Err(why) => return Some(StreamRefusal::new(CloseCode::Denied, &why.detail)),
@@ -252,7 +255,8 @@ pub(super) async fn authorize_request(
     reader: &mut MessageReader<DataRecvStream>,
     access: &mut AccessLogEntry,
 ) -> Result<AdmittedRequest, RequestRejection> {
-    let (service, port) = (&header.service, PortKey::tcp(header.port));
+    let service = &header.service;
+    let port = PortKey::tcp(header.port);
     authorize(inbound, peer, service, &Operation::Opening { port }, access)?;
     let head = timeout(HEADER_TIMEOUT, reader.head::<RequestHead>()).await;
     let head =
@@ -264,7 +268,8 @@ pub(super) async fn authorize_request(
     head.headers.remove(DEADLINE_HEADER);
     let caller_timeout = time_left(&head.headers, now);
     let number = |name| head.headers.get(name)?.to_str().ok()?.parse().ok();
-    let (pin, session) = (number(PINNED_CONNECTION), number(SESSION));
+    let pin = number(PINNED_CONNECTION);
+    let session = number(SESSION);
     let auth_depth = number(AUTH_DEPTH).unwrap_or(0);
     if let Some(wait) = access.wait() {
         (wait.timeout, wait.is_hedged) = (caller_timeout, head.headers.contains_key(HEDGED));

@@ -51,7 +51,8 @@ pub(super) async fn serve_request(
     access: &mut AccessLogEntry,
 ) {
     access.convert_to_request();
-    let (half, stream) = (HalfCloseForwarder::default(), VarInt::from(send.id()).into_inner());
+    let half = HalfCloseForwarder::default();
+    let stream = VarInt::from(send.id()).into_inner();
     let mut responder = PeerResponder::new(send);
     let mut reader = MessageReader::new(recv);
     let mut client_gone = pin!(responder.writer.peer_stopped());
@@ -148,10 +149,8 @@ async fn forward_request(
         return responder.refuse(&code.into(), peer, ErrorFormat::Http, access).await;
     };
     // over HTTP/2, tunneled bytes are an ordinary body
-    let (format, tunnels) = (
-        ErrorFormat::for_request(&head.headers),
-        head.may_tunnel() && head.version != Version::HTTP_2,
-    );
+    let format = ErrorFormat::for_request(&head.headers);
+    let tunnels = head.may_tunnel() && head.version != Version::HTTP_2;
     let incoming = reader.body(&head.headers, head.empty);
     let (body, tunnel_source) = match tunnels {
         true if head.body_first => {
@@ -212,8 +211,8 @@ async fn send_response(
     match frame(&head) {
         Ok(head) => before.push(head),
         Err(error) => {
-            let (reason, text) =
-                ("upstream-invalid", "cannot forward the head of the application's response");
+            let reason = "upstream-invalid";
+            let text = "cannot forward the head of the application's response";
             responder.respond_locally(reason, text, ErrorFormat::Http, access).await;
             return access.record_failure(reason, &error);
         }
@@ -321,12 +320,14 @@ impl UpstreamRequest<'_> {
         responder: &mut PeerResponder,
         access: &mut AccessLogEntry,
     ) -> Result<(Response<AppBody>, AppSender), UpstreamRequestError> {
-        let (peer, interim) =
-            (Arc::clone(body.peer()), InterimResponses::for_request(&self.head.headers));
+        let peer = Arc::clone(body.peer());
+        let interim = InterimResponses::for_request(&self.head.headers);
         // keeps the body replayable until there is a response
         let wanted = Arc::new(());
         let body = access.watch_upload(body);
-        let (mut body, mut sent, mut fresh) = (ReplayBody::new(body, &wanted), 0, false);
+        let mut body = ReplayBody::new(body, &wanted);
+        let mut sent = 0;
+        let mut fresh = false;
         loop {
             let (mut sender, reused) = self.connect(fresh).await?;
             access.mark_connected();

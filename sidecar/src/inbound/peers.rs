@@ -30,7 +30,8 @@ impl InboundProxy {
                 incoming.refuse();
                 continue;
             };
-            let (this, endpoint) = (Arc::clone(&self), endpoint.clone());
+            let this = Arc::clone(&self);
+            let endpoint = endpoint.clone();
             turn += 1;
             self.tasks.spawn_placed(self.workers.place(turn), "inbound peer", async move {
                 let _permit = permit;

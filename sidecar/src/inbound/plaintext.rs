@@ -105,10 +105,12 @@ impl PlaintextProxy {
         let caller = Caller::unauthenticated(from.ip());
         let call = PlaintextCall { proxy: Arc::clone(self), caller, from, to };
         call.describe(&mut access);
-        let (guard, force_close) = (drain.guard(), force_close.clone());
+        let guard = drain.guard();
+        let force_close = force_close.clone();
         async move {
             allow_moves();
-            let (_guard, tcp) = (guard, Arc::new(tcp));
+            let _guard = guard;
+            let tcp = Arc::new(tcp);
             match force_close.run_until_cancelled(call.serve(&tcp, &mut access)).await {
                 Some(Ok(())) => return,
                 Some(Err(refused)) => access.record_failure(reason(&refused), &refused.detail),
@@ -241,7 +243,8 @@ impl PlaintextCall {
             None if enforces => return PlaintextHandling::Refuse(PortPolicies::unknown()),
             None => return PlaintextHandling::Relay,
         };
-        let (policies, policy) = (self.policies(inbound), Arc::clone(&inbound.policy.borrow()));
+        let policies = self.policies(inbound);
+        let policy = Arc::clone(&inbound.policy.borrow());
         let restricts_http = policy
             .bindings(policies.scope)
             .any(|one| one.port.protocol.may_carry_http() && policy.is_restricted(&one.service));
@@ -318,7 +321,8 @@ impl PlaintextCall {
 
     /// Resolves when the policies deny the relayed connection. Records the first dry-run denial.
     async fn wait_revoked(&self, access: &AccessLogEntry) -> StreamRefusal {
-        let (inbound, recorded) = (self.proxy.mesh.wait().await, Once::new());
+        let inbound = self.proxy.mesh.wait().await;
+        let recorded = Once::new();
         wait_policy_refusal(inbound, |policy| {
             let evaluated = self.policies(inbound).evaluate(policy, PortAccess::Opaque);
             if let Ok(Some(denial)) = &evaluated {

@@ -89,7 +89,8 @@ pub(super) fn denial_text(
     header: &StreamHeader,
     decision: &AccessOutcome,
 ) -> String {
-    let (own, caller) = (inbound.membership.svid.current(), &peer.identity);
+    let own = inbound.membership.svid.current();
+    let caller = &peer.identity;
     let domain = own.id().trust_domain();
     let cluster = inbound.metrics.cluster_names.get(domain);
     let cluster = cluster.map_or_else(|| domain.to_string(), |name| name.to_string());
@@ -100,7 +101,8 @@ pub(super) fn denial_text(
     };
     // the response adds this prefix itself
     let decision = decision.strip_prefix(&denial_prefix()).unwrap_or(&decision);
-    let (service, port) = (&header.service, header.port);
+    let service = &header.service;
+    let port = header.port;
     format!("{service}:{port} of cluster {cluster}, called by {caller}: {decision}")
 }
 

@@ -113,8 +113,8 @@ async fn relay_flow(
     AdmittedFlow { socket, sink, slot, .. }: &AdmittedFlow,
     access: &mut AccessLogEntry,
 ) {
-    let (limits, outbox) =
-        (&inbound.flows, FlowOutbox::new(&inbound.flows.budget, SentPayloads::Discard));
+    let limits = &inbound.flows;
+    let outbox = FlowOutbox::new(&inbound.flows.budget, SentPayloads::Discard);
     let uplink = FlowUplink::new(&peer.connection, slot.id);
     let context = FlowContext {
         outbox: &outbox,

@@ -96,7 +96,8 @@ impl AssignedConfiguration {
         name: &ServiceName,
         subscribe: &dyn Fn(&VipName) -> SubscribedService,
     ) -> BTreeMap<u16, HostTable<HostTarget>> {
-        let (mut routes, before) = (self.routes_by_listener(), std::mem::take(&mut self.tables));
+        let mut routes = self.routes_by_listener();
+        let before = std::mem::take(&mut self.tables);
         let http2 = self
             .backends()
             .filter(|backend| backend.http2)

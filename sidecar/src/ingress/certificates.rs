@@ -54,7 +54,9 @@ impl CertificateFiles {
 
     /// Takes over valid replacements, and describes what needs attention. Blocks.
     pub(crate) fn reload(&mut self) -> Vec<String> {
-        let (mut problems, mut has_changed, now) = (Vec::new(), false, SystemTime::now());
+        let mut problems = Vec::new();
+        let mut has_changed = false;
+        let now = SystemTime::now();
         for loaded in &mut self.loaded {
             match loaded.reload(now) {
                 Ok(is_new) => (has_changed, loaded.failures) = (has_changed || is_new, 0),

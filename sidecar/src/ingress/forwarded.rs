@@ -25,7 +25,8 @@ pub(super) fn rewrite(
         headers.remove(name);
     }
     // Each proxy appends its peer, so everything before the last untrusted address is the client's.
-    let (mut client, mut hops) = (peer, vec![peer.to_string()]);
+    let mut client = peer;
+    let mut hops = vec![peer.to_string()];
     let claimed =
         headers.get_all(FOR).iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
     for earlier in claimed.rev().map_while(parse_address) {

@@ -18,7 +18,8 @@ pub(crate) struct IngressLimits {
 impl IngressLimits {
     pub(crate) fn new(settings: &IngressSettings) -> Self {
         let quota = |what, total: Option<u32>| {
-            let (total, per_client) = (total.unwrap_or(u32::MAX), settings.max_per_client);
+            let total = total.unwrap_or(u32::MAX);
+            let per_client = settings.max_per_client;
             Arc::new(ClientQuota { what, total, per_client, used: Mutex::default() })
         };
         // the outbound proxy limits the total of connections

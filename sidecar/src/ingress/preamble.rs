@@ -30,7 +30,8 @@ pub(crate) async fn read_proxy_header(tcp: &mut TcpStream) -> io::Result<Option<
 
 /// The server name in the ClientHello, which stays unread. Empty if there is none.
 pub(crate) async fn peek_server_name(tcp: &TcpStream) -> io::Result<String> {
-    let (mut acceptor, mut parsed) = (Acceptor::default(), 0);
+    let mut acceptor = Acceptor::default();
+    let mut parsed = 0;
     let parse = |bytes: &[u8]| {
         while parsed < bytes.len() {
             parsed += acceptor.read_tls(&mut &bytes[parsed..])?;

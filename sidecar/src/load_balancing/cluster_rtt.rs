@@ -62,7 +62,8 @@ impl ClusterRtts {
         self.last_measured = Some(now);
         let mut shortest: FxHashMap<ClusterId, (Duration, Duration)> = FxHashMap::default();
         for peer in peers().iter().filter(|peer| peer.is_usable()) {
-            let (rtt, unloaded) = (peer.connection.rtt(), unloaded_rtt(&peer.connection));
+            let rtt = peer.connection.rtt();
+            let unloaded = unloaded_rtt(&peer.connection);
             let least = shortest.entry(peer.cluster).or_insert((rtt, unloaded));
             *least = (least.0.min(rtt), least.1.min(unloaded));
         }
@@ -92,8 +93,9 @@ mod tests {
 
     #[test]
     fn measurements_are_kept() {
-        let (mut paths, cluster, now) =
-            (ClusterRtts::default(), ClusterId::new(7).unwrap(), Instant::now());
+        let mut paths = ClusterRtts::default();
+        let cluster = ClusterId::new(7).unwrap();
+        let now = Instant::now();
         assert_eq!((paths.class(cluster), paths.round_trip(cluster)), (UNKNOWN_PATH, None));
         paths.record(cluster, ms(80), ms(80), now);
         let class = paths.class(cluster);
@@ -105,8 +107,9 @@ mod tests {
 
     #[test]
     fn an_unused_path_is_measured_again() {
-        let (mut paths, cluster, now) =
-            (ClusterRtts::default(), ClusterId::new(7).unwrap(), Instant::now());
+        let mut paths = ClusterRtts::default();
+        let cluster = ClusterId::new(7).unwrap();
+        let now = Instant::now();
         assert!(paths.is_due(cluster, now));
         paths.record(cluster, ms(300), ms(300), now);
         assert!(!paths.is_due(cluster, now + MEASUREMENT_TTL));

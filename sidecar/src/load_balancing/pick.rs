@@ -59,8 +59,9 @@ impl EndpointPick {
         let choice = balancer.choose(candidates, evacuations)?;
         let timed = counting == ByteCounting::Live;
         let (responded, closed_early, failed) = Default::default();
-        let (balancer, began, first_byte_sent) =
-            (Arc::clone(balancer), Instant::now(), OnceLock::new());
+        let balancer = Arc::clone(balancer);
+        let began = Instant::now();
+        let first_byte_sent = OnceLock::new();
         Some(Self {
             balancer,
             choice,

@@ -219,7 +219,8 @@ mod tests {
 
     #[test]
     fn every_reason_has_a_counter_of_its_own() {
-        let (metrics, all) = (UdpMetrics::default(), Metrics::new());
+        let metrics = UdpMetrics::default();
+        let all = Metrics::new();
         all.registry(|registry| metrics.register(registry));
         let counts = FlowCounters::new(metrics.direction(TrafficDirection::Outbound));
         for reason in UdpDropReason::ALL {

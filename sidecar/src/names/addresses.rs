@@ -34,8 +34,8 @@ impl KnownAddresses {
         let mut known = self.0.lock();
         for ip in ips {
             known.learned += 1;
-            let (origin, at) =
-                (AddressOrigin { service: service.clone(), is_pod: are_pods }, known.learned);
+            let origin = AddressOrigin { service: service.clone(), is_pod: are_pods };
+            let at = known.learned;
             known.by_ip.insert(*ip, (origin, at));
         }
         if known.by_ip.len() > MAX_ADDRESSES {
@@ -63,7 +63,8 @@ mod tests {
         let known = KnownAddresses::default();
         let of =
             |service: &str, is_pod| AddressOrigin { service: service.parse().unwrap(), is_pod };
-        let (db, web) = (of("db.shop", true), of("web.shop", false));
+        let db = of("db.shop", true);
+        let web = of("web.shop", false);
         let ip = |n: usize| IpAddr::from(Ipv4Addr::from(u32::try_from(n).unwrap()));
         for n in 0..=MAX_ADDRESSES {
             known.learn(&db.service, &[ip(n)], true);

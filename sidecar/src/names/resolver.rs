@@ -83,7 +83,8 @@ impl MeshNames for MeshNameResolver {
         }
         // if too many are pending, the first connection does the lookup
         let Ok(permit) = Arc::clone(&self.prefetch_permits).try_acquire_owned() else { return };
-        let (names, name) = (Arc::clone(names), name.clone());
+        let names = Arc::clone(names);
+        let name = name.clone();
         tokio::spawn(async move {
             if let Ok(found) = names.find(name).await {
                 names.warm(&found);

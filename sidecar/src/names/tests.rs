@@ -210,7 +210,8 @@ async fn queries_wait_until_the_sidecar_has_joined() {
     fake.tell("pay.shop", &["80"]);
     let questions = MeshNameResolver::default();
     assert_eq!((questions.cached(&name("pay.shop")), questions.name_of(vip(0))), (None, None));
-    let (early, reverse) = (questions.resolve(name("pay.shop")), questions.resolve_name_of(vip(0)));
+    let early = questions.resolve(name("pay.shop"));
+    let reverse = questions.resolve_name_of(vip(0));
     let early = tokio::spawn(early);
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert!(!early.is_finished() && fake.asked() == 0);
@@ -262,7 +263,8 @@ async fn the_least_recently_used_name_is_evicted() {
 
 #[test]
 fn the_cache_of_unknown_names_is_bounded() {
-    let (mut table, now) = (NameCache::new(8), Instant::now());
+    let mut table = NameCache::new(8);
+    let now = Instant::now();
     (0..2_000)
         .for_each(|n| table.add_unknown(name(&format!("s{n}.shop")), MissingNamePart::Vip, now));
     let known = |table: &NameCache, at| {
@@ -278,7 +280,8 @@ fn the_cache_of_unknown_names_is_bounded() {
 #[test]
 fn a_new_unknown_name_displaces_the_one_queried_longest_ago() {
     for capacity in [8, 4_000] {
-        let (mut table, start) = (NameCache::new(capacity), Instant::now());
+        let mut table = NameCache::new(capacity);
+        let start = Instant::now();
         let at = |n: u64| start + Duration::from_millis(n);
         for n in 0..1_100 {
             let (_tell, view) = watch::channel(Some(Arc::new(view("s.shop", &[]))));
@@ -293,7 +296,9 @@ fn a_new_unknown_name_displaces_the_one_queried_longest_ago() {
 
 #[test]
 fn names_in_use_displace_names_without_offers() {
-    let (mut table, now, held) = (NameCache::new(2), Instant::now(), Arc::new(()));
+    let mut table = NameCache::new(2);
+    let now = Instant::now();
+    let held = Arc::new(());
     let subscribed = |name: &str| {
         let (_tell, view) = watch::channel(Some(Arc::new(view(name, &[]))));
         SubscribedService { view, guard: Box::new(Arc::clone(&held)) }
@@ -312,7 +317,9 @@ fn names_in_use_displace_names_without_offers() {
 
 #[test]
 fn a_name_without_offers_stays_subscribed_while_queried() {
-    let (mut table, now, held) = (NameCache::new(8), Instant::now(), Arc::new(()));
+    let mut table = NameCache::new(8);
+    let now = Instant::now();
+    let held = Arc::new(());
     let (_tell, view) = watch::channel(Some(Arc::new(view("late.shop", &[]))));
     let subscribed = SubscribedService { view, guard: Box::new(Arc::clone(&held)) };
     table.add_unknown(name("late.shop"), MissingNamePart::Offers(subscribed), now);

@@ -54,10 +54,13 @@ impl AssignedIngress {
         let SpiffeRole::Workload { namespace, account } = self.proxy.identity().role() else {
             return;
         };
-        let (name, mut updates) = (ServiceName::new(account, namespace), self.control.ingress());
-        let (mut config, mut ready) = (AssignedConfiguration::default(), Some(ready));
-        let (mut ports, mut servers, mut errors) =
-            (OpenPorts::new(), ServersByPort::new(), Vec::new());
+        let name = ServiceName::new(account, namespace);
+        let mut updates = self.control.ingress();
+        let mut config = AssignedConfiguration::default();
+        let mut ready = Some(ready);
+        let mut ports = OpenPorts::new();
+        let mut servers = ServersByPort::new();
+        let mut errors = Vec::new();
         let mut endpoint = None;
         updates.mark_changed();
         loop {

@@ -74,8 +74,9 @@ impl AssignedListeners {
         let port = PortKey::tcp(listener.port);
         let route = OutboundRoute::new(listener.service.clone(), port, subscribed.view);
         let closed = CancellationToken::new();
-        let (outbound, ownership, guard) =
-            (Arc::clone(&self.outbound), ownership.clone(), closed.clone().drop_guard());
+        let outbound = Arc::clone(&self.outbound);
+        let ownership = ownership.clone();
+        let guard = closed.clone().drop_guard();
         tasks.spawn_on(
             data,
             format!("port {} for {}", listener.listen, listener.service),

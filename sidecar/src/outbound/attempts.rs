@@ -174,7 +174,8 @@ mod tests {
 
     #[test]
     fn a_dial_timeout_names_the_time_of_all_attempts() {
-        let (began, limit) = (Instant::now(), Duration::from_secs(5));
+        let began = Instant::now();
+        let limit = Duration::from_secs(5);
         let attempt = EndpointAttempt {
             target: PeerTarget::Endpoint(ClusterId::new(1).unwrap(), WorkloadId(1)),
             limit,

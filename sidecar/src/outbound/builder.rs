@@ -43,7 +43,8 @@ pub(crate) struct OutboundComponents {
 
 impl OutboundBuilder {
     pub(crate) fn build(self, config: &SidecarConfig, tasks: &Tasks) -> OutboundComponents {
-        let (pool, limits) = (self.pool(config, tasks), &config.limits);
+        let pool = self.pool(config, tasks);
+        let limits = &config.limits;
         let Self { admission, membership, routing, balancing, gateway_alive, .. } = self;
         let selector = CandidateSelector {
             instance: membership.instance,
@@ -51,7 +52,8 @@ impl OutboundBuilder {
             subset_size: limits.endpoints_per_service as usize,
         };
         let failover = ClusterFailover::new(pool.clone(), selector.clone());
-        let (metrics, timeout) = (admission.metrics.clone(), limits.connect_timeout.get());
+        let metrics = admission.metrics.clone();
+        let timeout = limits.connect_timeout.get();
         let picker =
             Arc::new(EndpointPicker::new(pool.clone(), selector, balancing, metrics, timeout));
         let preconnector = Arc::new(Preconnector::new(

@@ -160,13 +160,15 @@ impl PeerConnector {
         limit: Duration,
         on_early: OnEarlyUse<'_>,
     ) -> Result<DialedPeer, OutboundError> {
-        let (rule, member) = (ServerRule::OneOf(Arc::clone(&dial.identities)), &self.membership);
+        let rule = ServerRule::OneOf(Arc::clone(&dial.identities));
+        let member = &self.membership;
         let mut tls = client_config(rule, &member.bundles, Some(&member.svid), alpn::DATA)
             .map_err(|error| connection_error(dial, error.reason(), error.to_string()))?;
         if dial.target.cluster() != member.cluster {
             tls = with_resumption(&tls);
         }
-        let (server_name, own) = (dial.service.to_string(), member.svid.current());
+        let server_name = dial.service.to_string();
+        let own = member.svid.current();
         let connecting = self.start(dial, &tls, &server_name)?;
         let connection = within(dial, limit, connecting).await?;
         self.exchange_hellos(dial, Handshaken { connection, tls, server_name, own }, on_early).await

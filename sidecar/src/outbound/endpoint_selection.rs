@@ -256,7 +256,8 @@ impl EndpointPicker {
         }
         let kept = count_least_avoided(&found, &all, balancer);
         let evacuations = if kept < all.len() { count_evacuations(&view, draw) } else { 0 };
-        let (found, offered) = (&found[..kept], &all[..kept]);
+        let found = &found[..kept];
+        let offered = &all[..kept];
         let bound = session.and_then(|session| session_endpoint(session, offered, balancer));
         let affinity = Duration::from_secs(rules.affinity_seconds.into());
         let favored = (!affinity.is_zero() && session.is_none()).then(|| balancer.affinity());
@@ -317,7 +318,8 @@ impl EndpointPicker {
     ) {
         let mut measured: Vec<ClusterId> = Vec::new();
         for (candidate, _) in found.iter().filter(|(_, peer)| peer.is_none()) {
-            let (target, tier) = (candidate.target, candidate.tier);
+            let target = candidate.target;
+            let tier = candidate.tier;
             if !candidate.healthy || tier.last_resort || self.balancers.is_suspect(target.cluster())
             {
                 continue;

@@ -165,7 +165,8 @@ impl RequestProxy {
                 upgrade,
                 assigned: None,
             };
-            let (proxy, route) = (Arc::clone(self), route.clone());
+            let proxy = Arc::clone(self);
+            let route = route.clone();
             async move {
                 let mut response = proxy.proxy_request(request, route, client).await;
                 response.body_mut().open = Some(open);
@@ -188,7 +189,8 @@ impl RequestProxy {
                 let text = format!("cannot parse a request: {error}");
                 return Some(HttpRefusal { reason: "bad-request", text });
             }
-            let (tcp, connection) = (Arc::new(tcp), ClientConnection::default());
+            let tcp = Arc::new(tcp);
+            let connection = ClientConnection::default();
             let served = pin!(serve_http1(Arc::clone(&tcp).into(), stop, |request, client| {
                 handle(request, client.interim, Some(connection.clone()), client.upgrade)
             }));

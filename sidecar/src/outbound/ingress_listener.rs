@@ -76,14 +76,17 @@ impl IngressListener {
         permit: OwnedSemaphorePermit,
         access: &mut AccessLogEntry,
     ) -> Result<(), EarlyEnd> {
-        let (port, deadline) = (&self.port, Instant::now() + HEADER_TIMEOUT);
+        let port = &self.port;
+        let deadline = Instant::now() + HEADER_TIMEOUT;
         ClientSocket::limit(&tcp, port.settings.client_timeout.get());
         let peer = by(deadline, self.peer_address(&mut tcp, from)).await?;
         access.src_addr = Some(peer);
         let is_limited = !port.is_trusted_proxy(peer.ip());
         let client_permit =
             is_limited.then(|| port.limits.connections.acquire(peer.ip())).transpose()?;
-        let (mut server_name, mut tls, settings) = (None, port.tls.clone(), &port.settings);
+        let mut server_name = None;
+        let mut tls = port.tls.clone();
+        let settings = &port.settings;
         if tls.is_some() && (settings.from_controller || !settings.tls_passthrough.is_empty()) {
             let name = server_name.insert(Box::pin(by(deadline, peek_server_name(&tcp))).await?);
             match port.target(name, None) {

@@ -268,7 +268,8 @@ impl Interceptor {
 
 impl VipRouteLookup for MeshHandle {
     fn route(&self, to: SocketAddr) -> BoxFuture<'static, Result<OutboundRoute, OutboundError>> {
-        let (names, range) = (Arc::clone(&self.names), self.vip_range);
+        let names = Arc::clone(&self.names);
+        let range = self.vip_range;
         Box::pin(async move { route(&names, range, to, Transport::Udp).await })
     }
 }

@@ -171,7 +171,8 @@ impl StreamConnector {
         route: &OutboundRoute,
         access: &mut AccessLogEntry,
     ) -> Result<O::Opened, OpenAttemptError> {
-        let (began, received) = (Instant::now(), peer.received());
+        let began = Instant::now();
+        let received = peer.received();
         access.mark_sent(began.into_std());
         access.await_step(AwaitedStep::Acceptance(Arc::downgrade(peer), received));
         let may_abandon = attempt.may_abandon && opener.is_retryable();
@@ -244,7 +245,8 @@ impl StreamConnector {
         let cluster = offers.find(|offer| offer.cluster.id == peer.cluster);
         let cluster = cluster
             .map_or_else(|| peer.cluster.to_string(), |offer| offer.cluster.name.to_string());
-        let (caller, instance) = (self.identity(), peer.instance);
+        let caller = self.identity();
+        let instance = peer.instance;
         let endpoint =
             format!("{route} of cluster {cluster} (endpoint {instance}), called by {caller},");
         OpenAttemptError { failure: OutboundError::Refused { endpoint, code }, ..attempt }

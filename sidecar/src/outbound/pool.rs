@@ -299,9 +299,10 @@ impl PeerPool {
         old: Option<Arc<PeerConnection>>,
         sender: watch::Sender<DialProgress>,
     ) {
-        let (target, key) = (dial.target, (dial.target, class));
-        let (began, receive_snapshot) =
-            (Instant::now(), self.receive_snapshot(target.cluster(), Some(target)));
+        let target = dial.target;
+        let key = (dial.target, class);
+        let began = Instant::now();
+        let receive_snapshot = self.receive_snapshot(target.cluster(), Some(target));
         let on_early = |peer: &Arc<PeerConnection>, ready| {
             sender.send_replace(DialProgress::Early(Arc::clone(peer), ready));
         };
@@ -365,7 +366,8 @@ impl PeerPool {
         self.balancers.record_activity(peer.cluster, Some(endpoint));
         let own = (endpoint, key.1);
         let mut state = self.lock();
-        let (mut used, mut replaced) = (Arc::clone(peer), None);
+        let mut used = Arc::clone(peer);
+        let mut replaced = None;
         if key != own {
             match state.slots.get(&own) {
                 Some(PeerSlot::Up(other)) if other.is_usable() => used = Arc::clone(other),

@@ -88,7 +88,8 @@ impl Preconnector {
         service: ServiceName,
         subscribed: SubscribedService,
     ) {
-        let (mut view, mut gateway_alive) = (subscribed.view.clone(), self.gateway_alive.clone());
+        let mut view = subscribed.view.clone();
+        let mut gateway_alive = self.gateway_alive.clone();
         let known = async {
             gateway_alive.wait_for(|alive| *alive).await.ok()?;
             view.wait_for(Option::is_some).await.ok()?.clone()

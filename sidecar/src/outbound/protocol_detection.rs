@@ -146,7 +146,8 @@ async fn sniff_with_timeout(
 /// The connection failed. The system reports that only once; the next reader would see a normal
 /// EOF.
 pub(crate) async fn sniff(tcp: &TcpStream) -> io::Result<DetectedProtocol> {
-    let (mut before, mut peeks) = (0, 0);
+    let mut before = 0;
+    let mut peeks = 0;
     loop {
         let ready = tcp.ready(Interest::READABLE).await?;
         let Poll::Ready(result) = poll_fn(|cx| Poll::Ready(poll_classify(tcp, cx))).await else {

@@ -84,10 +84,10 @@ impl UdpListener {
     /// `released` to another process. Open flows then continue until idle.
     pub(crate) async fn run(mut self, released: impl Future<Output = ()>) {
         let mut released = pin!(released);
-        let (drain, force_close) =
-            (self.outbound.admission.drain.clone(), self.outbound.admission.force_close.clone());
-        let (mut draining, mut force_close) =
-            (pin!(drain.started()), pin!(force_close.cancelled()));
+        let drain = self.outbound.admission.drain.clone();
+        let force_close = self.outbound.admission.force_close.clone();
+        let mut draining = pin!(drain.started());
+        let mut force_close = pin!(force_close.cancelled());
         let mut sweep = interval(SWEEP_INTERVAL);
         sweep.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while !(drain.is_draining() && self.table.is_empty()) {
@@ -117,7 +117,8 @@ impl UdpListener {
     /// Handles one batch of datagrams, reading the clock once. Returns whether more may be pending.
     fn receive_batch(&mut self) -> std::io::Result<bool> {
         let now = Instant::now();
-        let (table, fresh) = (&self.table, &mut self.fresh);
+        let table = &self.table;
+        let fresh = &mut self.fresh;
         let more = self.source.read_batch(|key, framed| {
             match table.get(&key).filter(|flow| !flow.is_ended()) {
                 Some(flow) => flow.send(framed, now),

@@ -37,8 +37,10 @@ impl ClusterFailover {
         attempt: &EndpointAttempt,
         route: &OutboundRoute,
     ) -> Result<Arc<PeerConnection>, OutboundError> {
-        let (target, cluster) = (dial.target, dial.target.cluster());
-        let (began, snapshot) = (Instant::now(), self.pool.receive_snapshot(cluster, Some(target)));
+        let target = dial.target;
+        let cluster = dial.target.cluster();
+        let began = Instant::now();
+        let snapshot = self.pool.receive_snapshot(cluster, Some(target));
 
         let max_wait = if attempt.is_only_choice {
             attempt.timeout

@@ -89,7 +89,8 @@ impl DirectPaths {
         let dialed = connection.side() == Side::Client;
         let client = if dialed { self.own } else { peer };
         let id = connection.stable_id();
-        let (identity, preferred) = (identity.clone(), client == self.own.min(peer));
+        let identity = identity.clone();
+        let preferred = client == self.own.min(peer);
         let entry = DirectClaim {
             connection: id,
             identity,
@@ -286,7 +287,8 @@ mod tests {
 
     #[test]
     fn neither_an_instance_nor_an_address_can_be_taken_over() {
-        let (peer, other) = (WorkloadId(1), WorkloadId(2));
+        let peer = WorkloadId(1);
+        let other = WorkloadId(2);
         let mut entries = DirectClaims::default();
         let honest = entry("pay", "10.0.0.1:7444");
         entries.insert(peer, vec![honest.clone(), honest.clone()]);

@@ -24,7 +24,8 @@ mod tests {
     #[test]
     fn the_value_follows_the_servers_identity() {
         let id = |account| format!("spiffe://iad.mesh/ns/shop/sa/{account}").parse().unwrap();
-        let (header, caller) = (IdentityHeader::default(), id("web"));
+        let header = IdentityHeader::default();
+        let caller = id("web");
         for own in [id("pay"), id("pay"), id("orders")] {
             assert_eq!(header.get(&own, &caller).unwrap(), format!("By={own};URI={caller}"));
         }

@@ -52,7 +52,9 @@ impl MeshMembership {
         endpoint: &OverlayEndpoint,
         peer: &SpiffeId,
     ) -> Option<LargePackets> {
-        let (bundles, svid, peer) = (self.bundles.clone(), self.svid.clone(), peer.clone());
+        let bundles = self.bundles.clone();
+        let svid = self.svid.clone();
+        let peer = peer.clone();
         LargePackets::new(endpoint, move || {
             let rule = ServerRule::OneOf([peer.clone()].into());
             client_config(rule, &bundles, Some(&svid), alpn::DATA).ok()

@@ -104,8 +104,8 @@ impl StalledReaders {
     fn change(&self, change: impl FnOnce(u32) -> u32) {
         let mut stalls = self.stalls.lock();
         stalls.count = change(stalls.count);
-        let (before, wanted) =
-            (stalls.windows, stalls.count.saturating_sub(self.spare.free_stalls()));
+        let before = stalls.windows;
+        let wanted = stalls.count.saturating_sub(self.spare.free_stalls());
         while stalls.windows < wanted
             && let Ok(window) = self.spare.left.try_acquire()
         {

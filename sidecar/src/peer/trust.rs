@@ -153,7 +153,8 @@ impl TrustMonitor {
             self.table.monitored.lock().values().cloned().collect();
         for monitored in all {
             if let Some(local_close) = monitored.evaluate(&self.bundles) {
-                let (identity, reason) = (monitored.peer_trust.id(), local_close.code.reason());
+                let identity = monitored.peer_trust.id();
+                let reason = local_close.code.reason();
                 tracing::info!(
                     peer = %identity, reason, cause = local_close.text,
                     "closing a connection: certificate no longer trusted"

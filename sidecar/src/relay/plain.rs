@@ -69,9 +69,10 @@ pub(crate) async fn relay_plain(
     other: &TcpStream,
     count: impl Fn(RelaySide, usize),
 ) -> Result<(), RelaySide> {
-    let (mut up, mut down) = (TcpCopier::default(), TcpCopier::default());
-    let (from_one, from_other) =
-        (|bytes| count(RelaySide::One, bytes), |bytes| count(RelaySide::Other, bytes));
+    let mut up = TcpCopier::default();
+    let mut down = TcpCopier::default();
+    let from_one = |bytes| count(RelaySide::One, bytes);
+    let from_other = |bytes| count(RelaySide::Other, bytes);
     let reset = loop {
         let (copier, to, ended) = tokio::select! {
             ended = up.copy(one, other, from_one),

@@ -177,7 +177,8 @@ impl BackendLimiter {
 
     /// Acquires a request permit without waiting.
     pub(super) fn try_acquire(self: &Arc<Self>) -> Result<BackendPermit, BackendLimitError> {
-        let (now, backend) = (Instant::now(), || self.backend.clone());
+        let now = Instant::now();
+        let backend = || self.backend.clone();
         let mut state = self.state.lock();
         if let Some(max) =
             self.configured_limit(|spec| spec.max_requests).filter(|max| state.in_flight >= *max)

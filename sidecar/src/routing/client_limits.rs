@@ -164,7 +164,8 @@ mod tests {
         let limited =
             json!({ "name": "few", "rateLimit": { "requestsPerSecond": 1, "per": "client" } });
         let (tell, heard) = watch::channel(cached(&json!([limited])));
-        let (limits, service) = (ClientRateLimits::new(heard), "pay.shop".parse().unwrap());
+        let limits = ClientRateLimits::new(heard);
+        let service = "pay.shop".parse().unwrap();
         let (mut parts, ()) = http::Request::new(()).into_parts();
         let client = "spiffe://iad.mesh/ns/shop/sa/web".parse().unwrap();
         let mut passes = |limits: &ClientRateLimits| {

@@ -58,7 +58,8 @@ impl PortRouteTable {
         subscribe: &dyn Fn(&VipName) -> SubscribedService,
     ) -> Self {
         let routes = compile(service, port, &cached, before.map(|before| &before.routes));
-        let (mut rules, mut other_backends) = (FxHashMap::default(), BTreeMap::new());
+        let mut rules = FxHashMap::default();
+        let mut other_backends = BTreeMap::new();
         rules.reserve(before.map_or(0, |before| before.rules.len()));
         for rule in routes.rules() {
             rules.entry(rule.id().clone()).or_insert_with(|| {
@@ -283,7 +284,8 @@ impl RoutedRequest {
     ) -> Option<Duration> {
         let policy = self.retry()?;
         let mut budget = self.state.budget()?;
-        let (now, random) = (Instant::now(), rand::random());
+        let now = Instant::now();
+        let random = rand::random();
         failures.iter().find_map(|failure| {
             let tried = FailedAttempt { method, failure: *failure, prior_attempts, replayable };
             retry_delay(policy, &tried, &self.deadline, &mut budget, now, random).ok()

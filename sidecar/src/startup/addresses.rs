@@ -56,7 +56,8 @@ pub(super) fn closed(config: &SidecarConfig) -> Option<ClosedAddresses> {
 /// Keeps the addresses of Services without endpoints closed.
 pub(super) fn keep_closed(kernel: Option<ClosedAddresses>, control: &ControlClient, tasks: &Tasks) {
     let Some(mut kernel) = kernel else { return };
-    let (mut closed, stop) = (control.addresses().closed(), tasks.token());
+    let mut closed = control.addresses().closed();
+    let stop = tasks.token();
     closed.mark_changed();
     tasks.spawn("closed addresses", async move {
         while let Some(Ok(())) = stop.run_until_cancelled(closed.changed()).await {

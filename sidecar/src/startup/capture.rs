@@ -56,7 +56,9 @@ impl CaptureSockets {
         sockets: &mut StartupSockets,
     ) -> Result<Self, SidecarError> {
         let spec = &config.capture;
-        let (mut tcp, mut transparent, mut refused) = (Vec::new(), Vec::new(), None);
+        let mut tcp = Vec::new();
+        let mut transparent = Vec::new();
+        let mut refused = None;
         for addr in spec.outbound_addresses() {
             tcp.push(sockets.tcp(
                 "captured connections",
@@ -225,7 +227,8 @@ impl CaptureServices {
         });
         self.interceptor.set_mesh(Arc::clone(&mesh));
         for socket in self.udp {
-            let (mesh, ownership) = (Arc::clone(&mesh), ownership.clone());
+            let mesh = Arc::clone(&mesh);
+            let ownership = ownership.clone();
             let flows = Arc::clone(&outbound.flows);
             runtime.spawn("captured datagrams", async move {
                 let source = FlowSource::transparent(TransparentUdp::from_std(socket)?);

@@ -104,11 +104,16 @@ pub(super) fn policy(
     tasks: &Tasks,
 ) -> watch::Receiver<Arc<InboundPolicy>> {
     let own = control.cluster().trust_domain;
-    let (mut exported, mut access) = (control.exported(), control.access());
-    let (mut assigned, mut backends) = (control.assigned(), control.backend_policies());
-    let (config, control, ports) = (config.clone(), control.clone(), served.clone());
+    let mut exported = control.exported();
+    let mut access = control.access();
+    let mut assigned = control.assigned();
+    let mut backends = control.backend_policies();
+    let config = config.clone();
+    let control = control.clone();
+    let ports = served.clone();
     let compile = move || {
-        let (specs, assigned) = (Arc::clone(&ports.borrow()), control.assigned().borrow().clone());
+        let specs = Arc::clone(&ports.borrow());
+        let assigned = control.assigned().borrow().clone();
         let served = services(&specs);
         // read in the reverse of the order gateways send them, so a service that is restricted and
         // then exported never appears unrestricted

@@ -95,8 +95,8 @@ impl DataPathBuilder<'_> {
             runtime.spawn(format!("listen {spec}"), listen);
         }
         for (spec, socket) in listeners.udp {
-            let (route, ownership) =
-                (route(&spec, PortKey::udp(spec.port)), runtime.ownership.clone());
+            let route = route(&spec, PortKey::udp(spec.port));
+            let ownership = runtime.ownership.clone();
             runtime.spawn(
                 format!("listen {spec}"),
                 Arc::clone(&outbound.flows).listen(socket, route, ownership),
@@ -184,7 +184,8 @@ impl DataPathBuilder<'_> {
     }
 
     fn membership(&self, discovery: &Arc<ControlDiscovery>) -> MeshMembership {
-        let (cluster, instance) = (self.control.cluster(), self.control.workload());
+        let cluster = self.control.cluster();
+        let instance = self.control.workload();
         MeshMembership {
             cluster: cluster.id,
             trust_domain: cluster.trust_domain,

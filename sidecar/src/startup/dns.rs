@@ -23,7 +23,8 @@ pub(super) fn start(
 ) -> Result<ClusterIpLookup, SidecarError> {
     let server = DnsServer::from_sockets(sockets, &spec.dns(), Arc::new(resolver), metrics)?;
     let cluster_ips = server.cluster_ips();
-    let (ownership, end) = (runtime.ownership.clone(), runtime.tasks.token());
+    let ownership = runtime.ownership.clone();
+    let end = runtime.tasks.token();
     runtime.spawn("dns", async move {
         // with `--capture vip`, names resolved by an exiting process would have no listeners
         let ended = ownership.serve_until_released(&end, |stop| server.serve(stop)).await;

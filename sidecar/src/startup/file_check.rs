@@ -80,7 +80,8 @@ mod tests {
     #[test]
     fn files_that_are_not_there_are_named() {
         let dir = tempfile::tempdir().unwrap();
-        let (state, gone) = (dir.path().join("state"), dir.path().join("gone"));
+        let state = dir.path().join("state");
+        let gone = dir.path().join("gone");
         let config = |text: String| {
             SidecarConfig::from_toml(Path::new("x"), &text, Default::default()).unwrap()
         };

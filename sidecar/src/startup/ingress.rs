@@ -92,7 +92,8 @@ impl BoundIngress {
                     HostTarget { protocol, route: route(&spec.listen), assigned: None },
                 )
             }));
-            let (settings, limits) = (Arc::clone(&self.settings), self.limits.clone());
+            let settings = Arc::clone(&self.settings);
+            let limits = self.limits.clone();
             let port =
                 Arc::new(IngressPort { settings, limits, hosts: Arc::new(hosts).into(), tls });
             let listener = Arc::new(IngressListener { proxy: Arc::clone(proxy), port });

@@ -23,7 +23,8 @@ pub(super) fn bind_listeners(
 ) -> Result<ConfiguredListeners, SidecarError> {
     let mut listeners = ConfiguredListeners::default();
     for spec in &config.listen {
-        let (name, addr) = (format!("listen {spec}"), spec.addr);
+        let name = format!("listen {spec}");
+        let addr = spec.addr;
         if spec.udp {
             let socket = sockets.udp(name, addr, || udp::bind(addr));
             let socket =

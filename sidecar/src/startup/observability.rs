@@ -51,7 +51,8 @@ pub(super) fn start_export(
 
 /// Describes this workload to the collector.
 fn resource(control: &ControlClient) -> Vec<KeyValue> {
-    let (identity, locality) = (control.svid().current().id().clone(), control.locality());
+    let identity = control.svid().current().id().clone();
+    let locality = control.locality();
     let name = match identity.path().trim_start_matches('/').split('/').collect::<Vec<_>>()[..] {
         ["ns", namespace, "sa", account] => format!("{account}.{namespace}"),
         _ => identity.to_string(),

@@ -40,7 +40,8 @@ impl InboundQuiescence {
     }
 
     async fn poll_until_quiet(self) {
-        let (mut before, mut quiet) = (self.streams.get(), 0);
+        let mut before = self.streams.get();
+        let mut quiet = 0;
         while quiet < CHECKS_PER_PERIOD {
             sleep(QUIET_PERIOD / CHECKS_PER_PERIOD).await;
             let now = self.streams.get();
@@ -57,7 +58,8 @@ mod tests {
 
     async fn waits(callers: Duration) -> Duration {
         let quiet = InboundQuiescence::new(&SidecarMetrics::default());
-        let (streams, began) = (quiet.streams.clone(), Instant::now());
+        let streams = quiet.streams.clone();
+        let began = Instant::now();
         tokio::spawn(async move {
             while began.elapsed() < callers {
                 streams.inc();

@@ -95,7 +95,8 @@ mod tests {
 
     #[test]
     fn path_series_are_bounded_and_removed() {
-        let (mut metrics, all) = (StatusMetrics::default(), Metrics::new());
+        let mut metrics = StatusMetrics::default();
+        let all = Metrics::new();
         all.registry(|registry| metrics.register(registry));
         let path = PeerPathStatus {
             cluster: ClusterId::new(1).unwrap(),

@@ -95,7 +95,8 @@ impl PathSampler {
         peers: &[Arc<PeerConnection>],
         is_direct: impl Fn(&PeerConnection) -> bool,
     ) -> Vec<PathSample> {
-        let (mut before, mut found) = (std::mem::take(&mut self.0), Vec::new());
+        let mut before = std::mem::take(&mut self.0);
+        let mut found = Vec::new();
         for peer in peers {
             let id = peer.connection.stable_id();
             self.0.entry(id).or_insert_with(|| {

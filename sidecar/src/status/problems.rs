@@ -129,8 +129,8 @@ pub(super) fn wrong_local_ports(
 pub(super) fn small_route_mtu(gateways: &[GatewayPathStatus]) -> Option<SidecarProblem> {
     gateways.iter().filter(|gateway| !gateway.over_tcp).find_map(|gateway| {
         let addr = SocketAddr::new(gateway.addr.ip().to_canonical(), gateway.addr.port());
-        let (mtu, needed) =
-            (route_mtu(addr)?, QUIC_DATAGRAM + if addr.is_ipv4() { 28 } else { 48 });
+        let mtu = route_mtu(addr)?;
+        let needed = QUIC_DATAGRAM + if addr.is_ipv4() { 28 } else { 48 };
         (mtu < needed).then(|| {
             let text = format!(
                 "the route to the gateway at {addr} has an MTU of {mtu} bytes; QUIC needs {needed}"
@@ -181,7 +181,8 @@ mod tests {
         let addr = socket.local_addr().unwrap().as_socket().unwrap();
         let text = format!("state-dir = \"/s\"\nserve = \"pay.shop:80={addr}\"");
         let config = SidecarConfig::from_toml("x".as_ref(), &text, Default::default());
-        let (app, pay) = (AppConnector::new(&config.unwrap()), "pay.shop".parse().unwrap());
+        let app = AppConnector::new(&config.unwrap());
+        let pay = "pay.shop".parse().unwrap();
         assert_eq!(wrong_local_ports(&app, Vec::new), []);
 
         app.probe(&pay, 80).await.unwrap_err();

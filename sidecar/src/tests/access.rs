@@ -188,7 +188,9 @@ fn authorized(path: &str, token: &str) -> Request<Body> {
 #[tokio::test]
 async fn a_rule_matches_end_user_claims() {
     let pair = http_pair(web("a").await.0).await;
-    let (ann, eve, soon) = (Signer::new(), Signer::new(), unix_now() + 600);
+    let ann = Signer::new();
+    let eve = Signer::new();
+    let soon = unix_now() + 600;
     let rules = json!([
         { "action": "allow", "when": { "claims": { "groups": ["admin"] } } },
         { "action": "allow", "to": [{ "paths": ["/public"] }] },
@@ -329,8 +331,8 @@ impl StreamingCall {
 #[tokio::test]
 async fn an_open_request_is_reauthorized_when_a_policy_changes() {
     let pair = http_pair(web("a").await.0).await;
-    let (mut kept, mut cut) =
-        (StreamingCall::begin(&pair, "/kept").await, StreamingCall::begin(&pair, "/cut").await);
+    let mut kept = StreamingCall::begin(&pair, "/kept").await;
+    let mut cut = StreamingCall::begin(&pair, "/cut").await;
     rule(&pair, "enforce", &json!([{ "action": "allow", "to": [{ "paths": ["/kept"] }] }]));
     cut.ends().await;
     assert!(kept.goes_on().await);
@@ -339,7 +341,8 @@ async fn an_open_request_is_reauthorized_when_a_policy_changes() {
 #[tokio::test]
 async fn an_open_request_survives_token_expiry_but_not_loss_of_trust() {
     let pair = http_pair(web("a").await.0).await;
-    let (ann, eve) = (Signer::new(), Signer::new());
+    let ann = Signer::new();
+    let eve = Signer::new();
     let allowed =
         |groups: &Value| json!([{ "action": "allow", "when": { "claims": { "groups": groups } } }]);
     believing(&pair, &json!([ann.named()]), "enforce", &allowed(&json!(["a", "b"])));
@@ -347,7 +350,8 @@ async fn an_open_request_survives_token_expiry_but_not_loss_of_trust() {
     let over = unix_now() + 5;
     let token =
         |group: &str| ann.token(over - causeway_jwt::LEEWAY_SECS, &json!({ "groups": group }));
-    let (a, b) = (format!("Bearer {}", token("a")), format!("Bearer {}", token("b")));
+    let a = format!("Bearer {}", token("a"));
+    let b = format!("Bearer {}", token("b"));
     let mut cut = StreamingCall::authorized(&pair, "/", &a).await;
     let mut kept = StreamingCall::authorized(&pair, "/", &b).await;
     until("the tokens have expired", || unix_now() > over).await;

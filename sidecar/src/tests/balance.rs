@@ -184,7 +184,8 @@ async fn an_endpoint_at_its_stream_limit_is_skipped_but_not_ejected() {
     let upstreams = [echo(TAGS[0]).await, echo(TAGS[1]).await];
     let many = many_limited(&[1, 1], &upstreams, "max-streams-per-peer = 2").await;
     connected(&many, 1, 10..12).await;
-    let (mut open, mut tags) = (Vec::new(), Vec::new());
+    let mut open = Vec::new();
+    let mut tags = Vec::new();
     let mut connect = async || {
         let mut tcp = TcpStream::connect(many.listen).await.unwrap();
         tags.push(timeout(SOON, tcp.read_u8()).await.unwrap().unwrap());
@@ -241,10 +242,12 @@ async fn an_unreachable_cluster_fails_over_without_ejections() {
     connected(&many, 1, 10..12).await;
     many.forwarder.cut_off(Some(&many.clusters[1]));
     let cut = Instant::now();
-    let (mut asked, interval) = (JoinSet::new(), Duration::from_millis(20));
+    let mut asked = JoinSet::new();
+    let interval = Duration::from_millis(20);
     let mut longest_stall = Duration::ZERO;
     while cut.elapsed() < Duration::from_secs(4) {
-        let (listen, at) = (many.listen, cut.elapsed());
+        let listen = many.listen;
+        let at = cut.elapsed();
         asked.spawn(async move { (at, whose(listen).await, cut.elapsed()) });
         sleep(interval).await;
         longest_stall = longest_stall.max(cut.elapsed() - at - interval);

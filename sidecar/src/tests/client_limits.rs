@@ -40,8 +40,9 @@ async fn replicas_of_a_client_share_one_rate_limit() {
         &pair.server,
         &json!([{ "matches": [{ "path": { "value": "/few" } }], "rateLimit": few }, {}]),
     );
-    let (mut first, mut second, mut third) =
-        (one(pair.listen).await, one(replica).await, one(other).await);
+    let mut first = one(pair.listen).await;
+    let mut second = one(replica).await;
+    let mut third = one(other).await;
     let began = Instant::now();
     let mut passed = 0;
     for _ in 0..10 {

@@ -222,7 +222,8 @@ async fn a_reset_behind_unread_data_is_noticed() {
     let mut sender =
         RelayStream::new(peer.readers.flow_control().wrap(client.open_bi().await.unwrap()));
     let sent = async {
-        let (chunk, send) = (bytes::Bytes::from(vec![7; 256 << 10]), sender.halves().0);
+        let chunk = bytes::Bytes::from(vec![7; 256 << 10]);
+        let send = sender.halves().0;
         while timeout(Duration::from_millis(500), send.write_chunk(chunk.clone())).await.is_ok() {}
         sender.stop_and_finish(CloseCode::TcpReset);
     };
@@ -230,7 +231,8 @@ async fn a_reset_behind_unread_data_is_noticed() {
         let mut stream =
             RelayStream::new(peer.readers.flow_control().wrap(server.accept_bi().await.unwrap()));
         let never_read = TcpStream::connect(addr).await.unwrap();
-        let (metrics, guard) = (SidecarMetrics::default(), pair.client.drain().guard());
+        let metrics = SidecarMetrics::default();
+        let guard = pair.client.drain().guard();
         let access = AccessLogEntry::for_connection(Inbound, &metrics, guard);
         let context = RelayContext { meter: &access.meter, readers: &peer.readers };
         timeout(SOON, relay(&never_read, &mut stream, None, context, Duration::ZERO)).await

@@ -44,7 +44,8 @@ async fn only_listed_services_are_compressed_from_their_first_stream_in_both_dir
 
 #[tokio::test]
 async fn traffic_within_a_cluster_is_not_compressed() {
-    let (pair, data) = (pair_configured(echo(b"").await, ON).await, records(30_000));
+    let pair = pair_configured(echo(b"").await, ON).await;
+    let data = records(30_000);
     assert_echoed(pair.listen, &data).await;
     assert!(sent(&pair.client).min(sent(&pair.server)) > data.len() as u64);
 }
@@ -65,7 +66,8 @@ async fn no_message_waits_for_the_next_and_mixed_data_beyond_the_window_is_uncha
 
 #[tokio::test]
 async fn an_http_response_is_compressed() {
-    let ((listener, addr), body) = (application().await, records(30_000));
+    let (listener, addr) = application().await;
+    let body = records(30_000);
     let pair = remote_pair(addr, [LAZY, ON]).await;
     let mut client = TcpStream::connect(pair.listen).await.unwrap();
     client.write_all(b"GET / HTTP/1.1\r\nhost: pay\r\nconnection: close\r\n\r\n").await.unwrap();

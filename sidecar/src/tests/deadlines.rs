@@ -56,11 +56,13 @@ async fn the_application_receives_the_deadline() {
             None => get("/"),
         };
         assert_eq!(outcome(&mut sender, request).await.0, 200);
-        let (fields, now) = (seen.lock().unwrap().clone(), unix_now_ms());
+        let fields = seen.lock().unwrap().clone();
+        let now = unix_now_ms();
         let told = (millis(&fields, &TIMEOUT_HEADER), millis(&fields, &DEADLINE_HEADER));
         match most {
             Some(most) => {
-                let (left, at) = (told.0.unwrap(), told.1.unwrap());
+                let left = told.0.unwrap();
+                let at = told.1.unwrap();
                 assert!(left <= most && left > most / 2, "{left} of {most}");
                 assert!(at <= now + most && at > now + most / 2, "{at} at {now}, of {most}");
             }
@@ -123,8 +125,10 @@ async fn an_endpoint_that_misses_a_fair_deadline_is_ejected() {
 #[tokio::test]
 async fn the_server_enforces_the_deadline_without_a_cancellation() {
     let (listener, addr) = application().await;
-    let (taken, ended) = (Arc::new(Mutex::new(None)), Arc::new(Mutex::new(None)));
-    let (takes, ends) = (Arc::clone(&taken), Arc::clone(&ended));
+    let taken = Arc::new(Mutex::new(None));
+    let ended = Arc::new(Mutex::new(None));
+    let takes = Arc::clone(&taken);
+    let ends = Arc::clone(&ended);
     tokio::spawn(async move {
         let (mut tcp, _) = listener.accept().await.unwrap();
         assert!(tcp.read(&mut [0; 4096]).await.unwrap() > 0);
@@ -157,9 +161,11 @@ async fn chain(
     let (listener, addr) = application().await;
     tokio::spawn(async move {
         while let Ok((tcp, _)) = listener.accept().await {
-            let (next, seen) = (Arc::clone(&next), Arc::clone(&seen));
+            let next = Arc::clone(&next);
+            let seen = Arc::clone(&seen);
             let answer = service_fn(move |request: Request<Incoming>| {
-                let (next, seen) = (*next.lock().unwrap(), Arc::clone(&seen));
+                let next = *next.lock().unwrap();
+                let seen = Arc::clone(&seen);
                 async move {
                     seen.lock().unwrap().push(request.headers().clone());
                     if request.uri().path() != "/first" {
@@ -188,7 +194,8 @@ const WORK: Duration = Duration::from_millis(600);
 
 #[tokio::test]
 async fn the_next_hop_inherits_the_deadline() {
-    let (next, seen) = (Arc::default(), Arc::default());
+    let next = Arc::default();
+    let seen = Arc::default();
     let pair = http_pair(chain(Arc::clone(&next), Arc::clone(&seen)).await).await;
     *next.lock().unwrap() = Some(pair.listen);
     // The second hop has no timeout of its own.

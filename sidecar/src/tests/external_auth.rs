@@ -26,9 +26,11 @@ fn policy(service: &str, asks: &str, except: &str) -> Value {
 
 fn protect(node: &Node, service: &str, asks: &str, except: &str) {
     let policy = serde_json::from_value(policy(service, asks, except)).unwrap();
-    let (service, name): (ServiceName, _) = (service.parse().unwrap(), "a.b".parse().unwrap());
+    let service: ServiceName = service.parse().unwrap();
+    let name = "a.b".parse().unwrap();
     let rules = AccessRules::for_service(&service, [(&name, &policy)], Arc::default());
-    let (served, access) = ([(service.clone(), http())].into(), [(service, rules)].into());
+    let served = [(service.clone(), http())].into();
+    let access = [(service, rules)].into();
     let policy = InboundPolicy::new("iad.mesh".parse().unwrap(), served, [].into(), access);
     node.exports.send_replace(Arc::new(policy));
 }

@@ -14,8 +14,9 @@ type Script = Arc<Mutex<(String, String)>>;
 
 /// A pair whose application follows a script. Also returns the script and the last request read.
 async fn scripted() -> (Pair, Script, Arc<Mutex<String>>) {
-    let ((listener, addr), script, heard) =
-        (application().await, Script::default(), Arc::default());
+    let (listener, addr) = application().await;
+    let script = Script::default();
+    let heard = Arc::default();
     tokio::spawn(follow(listener, Arc::clone(&script), Arc::clone(&heard)));
     (http_pair(addr).await, script, heard)
 }
@@ -248,7 +249,8 @@ async fn head_and_body_may_be_written_separately() {
     });
     let pair = http_pair(addr).await;
     let mut client = BufReader::new(TcpStream::connect(pair.listen).await.unwrap());
-    let (mut times, start) = (Vec::new(), Instant::now());
+    let mut times = Vec::new();
+    let start = Instant::now();
     // After a connection's first segments, a delayed ACK would add 40 ms to every request.
     while !times.iter().skip(25).any(|time| *time < Duration::from_millis(35)) {
         assert!(start.elapsed() < SOON, "{times:?}");

@@ -24,11 +24,13 @@ async fn serving<F: Future<Output = ()> + Send + 'static>(
     streams: u32,
     answer: impl Fn(usize, Asked) -> F + Clone + Send + 'static,
 ) -> (SocketAddr, Arc<AtomicUsize>) {
-    let ((listener, addr), count) = (application().await, Arc::new(AtomicUsize::new(0)));
+    let (listener, addr) = application().await;
+    let count = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&count);
     tokio::spawn(async move {
         while let Ok((tcp, _)) = listener.accept().await {
-            let (connection, answer) = (counted.fetch_add(1, Relaxed), answer.clone());
+            let connection = counted.fetch_add(1, Relaxed);
+            let answer = answer.clone();
             tokio::spawn(async move {
                 let mut served =
                     Builder::new().max_concurrent_streams(streams).handshake(tcp).await.unwrap();
@@ -84,7 +86,8 @@ async fn requests_go_on_further_connections_when_one_is_full() {
     })
     .await;
     let pair = http_pair(addr).await;
-    let (first, second) = (client(pair.listen).await, client(pair.listen).await);
+    let first = client(pair.listen).await;
+    let second = client(pair.listen).await;
     let mut open = Vec::new();
     for _ in 0..5 {
         open.push(fetch(&first, "/stays").await.unwrap());

@@ -90,7 +90,8 @@ async fn a_login_is_released_when_its_client_moves_to_another_endpoint() {
         direct: false,
         window: WINDOW,
     };
-    let (_other, mut sender) = (other.start().await, one(pair.listen).await);
+    let _other = other.start().await;
+    let mut sender = one(pair.listen).await;
     let mut send = async |request| {
         sender.ready().await.unwrap();
         let response = timeout(SOON, sender.send_request(request)).await.unwrap().unwrap();

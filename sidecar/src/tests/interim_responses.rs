@@ -38,10 +38,12 @@ async fn body(tcp: &mut StreamingCall, head: &str) -> Vec<u8> {
 /// An application that sends `early` immediately, then a response of `length` bytes once it gets a
 /// permit from `goes`.
 async fn hinting(early: String, length: usize, goes: &Arc<Semaphore>) -> SocketAddr {
-    let ((listener, addr), goes) = (application().await, Arc::clone(goes));
+    let (listener, addr) = application().await;
+    let goes = Arc::clone(goes);
     tokio::spawn(async move {
         while let Ok((tcp, _)) = listener.accept().await {
-            let (early, goes) = (early.clone(), Arc::clone(&goes));
+            let early = early.clone();
+            let goes = Arc::clone(&goes);
             tokio::spawn(async move {
                 let mut tcp = BufReader::new(tcp);
                 loop {

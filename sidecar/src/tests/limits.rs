@@ -101,7 +101,8 @@ async fn the_hello_reply_raises_the_stream_limit() {
     let accepted = async { endpoint.accept().await.unwrap().accept().unwrap().await.unwrap() };
     let (client, server) =
         tokio::join!(pair.client.connect_without_hello(&pair.cluster, 2), accepted);
-    let (member, room) = (&inbound.membership, &inbound.transport);
+    let member = &inbound.membership;
+    let room = &inbound.transport;
     // Both are in the same cluster, so they can use the same hello.
     let (said, heard) = tokio::join!(
         async {

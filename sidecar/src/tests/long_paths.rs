@@ -28,7 +28,8 @@ async fn tcp_and_http_downloads_outgrow_the_stream_window() {
             server
         };
         let mut received = Vec::new();
-        let (sending, receiving) = (pair.server.bulk_window(), pair.client.bulk_window());
+        let sending = pair.server.bulk_window();
+        let receiving = pair.client.bulk_window();
         let grown = until("both windows grow", || sending.sending().min(receiving.receiving()) > 0);
         let all = async { tokio::join!(serve, client.read_to_end(&mut received), grown) };
         timeout(SOON * 4, all).await.unwrap().1.unwrap();

@@ -204,13 +204,15 @@ impl Setup<'_> {
 
     /// Like `start_with`, with further top-level `settings`.
     pub(super) async fn start_configured(self, settings: &str, limits: &str) -> Node {
-        let (tasks, config, metrics) =
-            (Tasks::new(), self.config(settings, limits), SidecarMetrics::default());
+        let tasks = Tasks::new();
+        let config = self.config(settings, limits);
+        let metrics = SidecarMetrics::default();
         let text = Metrics::new();
         text.registry(|registry| metrics.register(registry));
         metrics.traffic.register(&text, config.metrics_naming);
         let overlay = self.overlay(&tasks).await;
-        let (svid, bundles) = (self.cluster.svid(self.account), BundleStore::new());
+        let svid = self.cluster.svid(self.account);
+        let bundles = BundleStore::new();
         bundles
             .replace_all(self.trusts.iter().map(|cluster| cluster.bundle(&[])).collect())
             .unwrap();
@@ -222,7 +224,8 @@ impl Setup<'_> {
         let transport =
             TransportSettings { stream_receive_window, max_streams, ..config.transport.clone() };
         let endpoint = OverlayEndpoint::new(&overlay, Some(Arc::clone(&tls)), &transport).unwrap();
-        let (gone, instance) = (Arc::new(FakeDiscovery::default()), WorkloadId(self.instance));
+        let gone = Arc::new(FakeDiscovery::default());
+        let instance = WorkloadId(self.instance);
         let membership = Arc::new(MeshMembership {
             cluster: self.cluster.facts.id,
             trust_domain: self.cluster.facts.trust_domain.clone(),
@@ -258,7 +261,8 @@ impl Setup<'_> {
         let routes = watch::Sender::default();
         let platform = platform::FakePlatform::new();
         let others = Others::default();
-        let (told, known) = (Arc::clone(&others), routes.subscribe());
+        let told = Arc::clone(&others);
+        let known = routes.subscribe();
         let subscribe = move |name: &VipName| {
             let view = told.lock().unwrap().entry(name.clone()).or_default().subscribe();
             SubscribedService { view, guard: Box::new(()) }
@@ -363,7 +367,8 @@ impl Node {
     pub(super) async fn captured(&self, original: SocketAddr) -> TcpStream {
         let (listener, addr) = application().await;
         let (client, accepted) = tokio::join!(TcpStream::connect(addr), listener.accept());
-        let (outbound, (tcp, from)) = (Arc::clone(&self.outbound), accepted.unwrap());
+        let outbound = Arc::clone(&self.outbound);
+        let (tcp, from) = accepted.unwrap();
         let admission = outbound.admission.clone();
         self.tasks.spawn("captured", async move {
             let taken = admission.admit(tcp, from, None, None).unwrap();

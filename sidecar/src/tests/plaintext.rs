@@ -84,7 +84,8 @@ async fn each_request_of_a_connection_is_authorized() {
     let (app, connections) = web_on(TcpListener::bind(POD).await.unwrap(), "a");
     let pod = Pod::start(app, ENFORCE).await;
     pod.rules(&json!([allow(&json!([{ "paths": ["/public/*"] }]))]));
-    let (mut http1, mut http2) = (one(pod.plain).await, two(pod.plain).await);
+    let mut http1 = one(pod.plain).await;
+    let mut http2 = two(pod.plain).await;
     for (path, status) in [("/public/a", 200), ("/public/../a", 403), ("/a/../public/a", 200)] {
         http1.ready().await.unwrap();
         let first = http1.send_request(get(path)).await.unwrap();
@@ -185,7 +186,8 @@ async fn interim_responses_and_a_half_close_are_passed_on() {
 #[tokio::test]
 async fn calls_wait_for_the_policies_and_fail_without_them() {
     let app = web().await;
-    let (starting, joined) = (Pod::start(app, ENFORCE).await, Pod::start(app, ENFORCE).await);
+    let starting = Pod::start(app, ENFORCE).await;
+    let joined = Pod::start(app, ENFORCE).await;
     joined.policies(None);
     let (first, second) =
         tokio::join!(send(starting.plain, get("/")), send(joined.plain, get("/")));
@@ -236,7 +238,8 @@ async fn limits_apply_but_a_drain_refuses_nobody() {
 
 #[tokio::test]
 async fn a_connection_to_the_listener_itself_is_reset() {
-    let (pod, (listener, addr)) = (Pod::start(greeter().await, DRY_RUN).await, application().await);
+    let pod = Pod::start(greeter().await, DRY_RUN).await;
+    let (listener, addr) = application().await;
     tokio::spawn(Arc::clone(&pod.proxy).listen(listener.into_std().unwrap()));
     assert!(ask(addr, b"").await.is_err());
     pod.server.shows("causeway_sidecar_plaintext_connections_total 0").await;

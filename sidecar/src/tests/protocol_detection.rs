@@ -68,7 +68,8 @@ async fn both_http_versions_are_detected_and_balanced_per_request() {
     let pair = pair(web("a").await.0).await;
     let _other = another(&pair, web("b").await.0).await;
     declare(&pair, "80", &[2, 3]);
-    let (mut first, mut second) = (one(pair.listen).await, two(pair.listen).await);
+    let mut first = one(pair.listen).await;
+    let mut second = two(pair.listen).await;
     let mut asked = [0; 2];
     for _ in 0..100 {
         first.ready().await.unwrap();
@@ -191,7 +192,8 @@ async fn a_connection_made_ahead_of_its_first_request_serves_requests() {
 async fn a_first_request_may_come_at_any_moment() {
     let pair = pair(web("a").await.0).await;
     for step in 0..100 {
-        let (tcp, began) = (TcpStream::connect(pair.listen).await.unwrap(), Instant::now());
+        let tcp = TcpStream::connect(pair.listen).await.unwrap();
+        let began = Instant::now();
         // The request arrives during detection, while the stream opens, or after that.
         while began.elapsed() < Duration::from_micros(50 * step) {
             yield_now().await;
@@ -324,7 +326,8 @@ async fn requests_are_refused_on_an_opaque_port() {
 #[tokio::test]
 async fn with_a_jwt_policy_opaque_traffic_passes_only_on_opaque_ports() {
     let pair = pair(echo(b"").await).await;
-    let (issuers, said) = (json!([super::tokens::Signer::new().named()]), b"\x16\x03\x01");
+    let issuers = json!([super::tokens::Signer::new().named()]);
+    let said = b"\x16\x03\x01";
     for (port, passes) in [("80", false), ("80/http", false), ("80/opaque", true)] {
         rule(&pair, port, &issuers, &json!([{ "action": "allow" }]));
         assert_eq!(

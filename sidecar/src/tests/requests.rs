@@ -69,7 +69,8 @@ pub(super) async fn web(tag: &'static str) -> (SocketAddr, Arc<AtomicUsize>) {
 
 /// Like [`web`], on `listener`.
 pub(super) fn web_on(listener: TcpListener, tag: &'static str) -> (SocketAddr, Arc<AtomicUsize>) {
-    let (addr, count) = (listener.local_addr().unwrap(), Arc::new(AtomicUsize::new(0)));
+    let addr = listener.local_addr().unwrap();
+    let count = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&count);
     tokio::spawn(async move {
         while let Ok((tcp, _)) = listener.accept().await {
@@ -351,7 +352,8 @@ async fn requests_of_one_connection_are_spread_over_the_endpoints() {
 
 /// An application that closes the connection on each request.
 pub(super) async fn crashing() -> (SocketAddr, Arc<AtomicUsize>) {
-    let ((listener, addr), count) = (application().await, Arc::new(AtomicUsize::new(0)));
+    let (listener, addr) = application().await;
+    let count = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&count);
     tokio::spawn(async move {
         while let Ok((mut tcp, _)) = listener.accept().await {
@@ -389,7 +391,8 @@ async fn a_request_without_a_host_is_refused() {
 /// An application that reads requests and never responds. Returns its address and a request
 /// counter.
 async fn silent() -> (SocketAddr, Arc<AtomicUsize>) {
-    let ((listener, addr), count) = (application().await, Arc::new(AtomicUsize::new(0)));
+    let (listener, addr) = application().await;
+    let count = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&count);
     tokio::spawn(async move {
         while let Ok((mut tcp, _)) = listener.accept().await {
@@ -413,7 +416,8 @@ async fn an_idempotent_request_is_retried_when_its_endpoint_is_gone() {
         let listen = pair.listen;
         tokio::spawn(async move { one(listen).await.send_request(request).await.unwrap() })
     };
-    let (repeated, told) = (ask(get("/")), ask(post("/", text("pay"))));
+    let repeated = ask(get("/"));
+    let told = ask(post("/", text("pay")));
     until("both requests arrived", || count.load(Relaxed) >= 2).await;
     let _other = another(&pair, web("b").await.0).await;
     pair.server.crash();

@@ -190,12 +190,13 @@ async fn a_path_that_no_rule_matches_on_arrives_unchanged() {
 pub(super) async fn scripted(
     answer: impl Fn(usize, &Request<Incoming>) -> (Duration, u16) + Clone + Send + Sync + 'static,
 ) -> (SocketAddr, Arc<AtomicUsize>) {
-    let ((listener, addr), count) =
-        (super::mesh::application().await, Arc::new(AtomicUsize::new(0)));
+    let (listener, addr) = super::mesh::application().await;
+    let count = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&count);
     tokio::spawn(async move {
         while let Ok((tcp, _)) = listener.accept().await {
-            let (answer, counted) = (answer.clone(), Arc::clone(&counted));
+            let answer = answer.clone();
+            let counted = Arc::clone(&counted);
             tokio::spawn(async move {
                 let service = service_fn(|request: Request<Incoming>| {
                     let (wait, status) = answer(counted.fetch_add(1, Relaxed), &request);
@@ -402,7 +403,8 @@ async fn concurrent_requests_are_limited() {
     .await;
     let pair = http_pair(addr).await;
     rules(&pair, &json!([{ "circuitBreaker": { "maxRequests": 1 } }]));
-    let (mut first, mut second) = (one(pair.listen).await, one(pair.listen).await);
+    let mut first = one(pair.listen).await;
+    let mut second = one(pair.listen).await;
     let slow = tokio::spawn(async move { outcome(&mut first, get("/slow")).await });
     super::mesh::until("the first is under way", || asked.load(Relaxed) == 1).await;
     assert_eq!(outcome(&mut second, get("/")).await, (503, "max-requests".into()));
@@ -412,7 +414,8 @@ async fn concurrent_requests_are_limited() {
     // One more request may queue until the first completes.
     rules(&pair, &json!([{ "circuitBreaker": { "maxRequests": 1, "maxPendingRequests": 1 } }]));
     asked.store(0, Relaxed);
-    let (mut first, mut third) = (one(pair.listen).await, one(pair.listen).await);
+    let mut first = one(pair.listen).await;
+    let mut third = one(pair.listen).await;
     let slow = tokio::spawn(async move { outcome(&mut first, get("/slow")).await });
     super::mesh::until("the first is under way", || asked.load(Relaxed) == 1).await;
     let (one, other) = tokio::join!(outcome(&mut second, get("/")), outcome(&mut third, get("/")));

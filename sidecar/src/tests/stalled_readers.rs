@@ -34,7 +34,8 @@ async fn flood(mut to: impl AsyncWrite + Unpin, moved: Arc<AtomicU64>) {
 async fn application(moved: &Arc<AtomicU64>) -> SocketAddr {
     let socket = short();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
-    let (listener, moved) = (socket.listen(1024).unwrap(), Arc::clone(moved));
+    let listener = socket.listen(1024).unwrap();
+    let moved = Arc::clone(moved);
     let addr = listener.local_addr().unwrap();
     tokio::spawn(async move {
         while let Ok((mut tcp, _)) = listener.accept().await {
@@ -119,7 +120,9 @@ async fn a_stalled_reader_receives_everything_when_it_resumes() {
     let mut client = TcpStream::connect(pair.listen).await.unwrap();
     client.write_all(b"hello").await.unwrap();
     let (mut server, _) = timeout(SOON, listener.accept()).await.unwrap().unwrap();
-    let (mut said, mut heard, mut buffer) = (5, 0, vec![0; 1 << 20]);
+    let mut said = 5;
+    let mut heard = 0;
+    let mut buffer = vec![0; 1 << 20];
     for _ in 0..5 {
         // Write small pieces, so the relay has drained the socket by the time flow control blocks
         // it.

@@ -32,7 +32,8 @@ struct TwoClusters {
 const HANDLE: ServiceHandle = ServiceHandle(77);
 
 async fn two(upstream: SocketAddr) -> TwoClusters {
-    let (iad, phx) = (Cluster::new("iad", 1), Cluster::new("phx", 2));
+    let iad = Cluster::new("iad", 1);
+    let phx = Cluster::new("phx", 2);
     let forwarder = Forwarder::start(&[&iad, &phx]);
     forwarder.export(HANDLE, 9);
     let both = [&iad, &phx];

@@ -112,7 +112,8 @@ async fn a_root_that_is_dropped_ends_no_connection() {
 
 /// A client in one cluster, and a server in another cluster that exports to it.
 async fn linked(upstream: SocketAddr) -> (Cluster, Cluster, Node, Node, SocketAddr, Forwarder) {
-    let (iad, phx) = (Cluster::new("iad", 1), Cluster::new("phx", 2));
+    let iad = Cluster::new("iad", 1);
+    let phx = Cluster::new("phx", 2);
     let forwarder = Forwarder::start(&[&iad, &phx]);
     let both = [&iad, &phx];
     let node = |cluster, instance, account, upstream| Setup {

@@ -19,7 +19,8 @@ const AGAIN: Duration = Duration::from_millis(100);
 /// source addresses seen.
 async fn udp_echo(tag: &'static [u8]) -> (SocketAddr, Arc<Mutex<HashSet<SocketAddr>>>) {
     let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-    let (addr, callers) = (socket.local_addr().unwrap(), Arc::new(Mutex::new(HashSet::new())));
+    let addr = socket.local_addr().unwrap();
+    let callers = Arc::new(Mutex::new(HashSet::new()));
     let seen = Arc::clone(&callers);
     tokio::spawn(async move {
         let mut buffer = vec![0; 65_536];
@@ -60,7 +61,8 @@ async fn world(upstreams: &[Option<SocketAddr>], limits: &str) -> UdpMesh {
         window: WINDOW,
     };
     let client = node(1, "web", None).start_with(limits).await;
-    let (mut servers, mut offer) = (Vec::new(), cluster.offer("pay"));
+    let mut servers = Vec::new();
+    let mut offer = cluster.offer("pay");
     for (instance, upstream) in (2..).zip(upstreams) {
         servers.push(node(instance, "pay", *upstream).start().await);
         offer.endpoints.push(cluster.endpoint(instance));
@@ -265,7 +267,8 @@ async fn later_payloads_go_elsewhere_if_nothing_listens() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_endpoint_that_is_gone_is_replaced_by_another() {
-    let ((one, _), (two, _)) = (udp_echo(b"").await, udp_echo(b"").await);
+    let (one, _) = udp_echo(b"").await;
+    let (two, _) = udp_echo(b"").await;
     let world = world(&[Some(one), Some(two)], "").await;
     let socket = caller(world.listen).await;
     assert_eq!(insist(&socket, b"one").await, b"one");
@@ -302,11 +305,13 @@ async fn queued_payloads_are_bounded_and_keep_their_order() {
     // apply with a single endpoint.
     let world = world(&[Some(app)], "connect-timeout = \"20s\"").await;
     world.forwarder.cut(true);
-    let (socket, began) = (caller(world.listen).await, tokio::time::Instant::now());
+    let socket = caller(world.listen).await;
+    let began = tokio::time::Instant::now();
     let dropped = "udp_dropped_datagrams_total{direction=\"outbound\",reason=\"queue-full\"}";
     // `try_send` fails until the runtime has seen the socket become writable.
     socket.writable().await.unwrap();
-    let (mut numbers, mut sent) = (0u32.., 0);
+    let mut numbers = 0u32..;
+    let mut sent = 0;
     let taken = || {
         let kept = world.client.metric("udp_to_mesh_datagrams_total{direction=\"outbound\"}");
         (kept + world.client.metric(dropped), kept)

@@ -29,7 +29,8 @@ fn moves(node: &Node) -> u64 {
 
 #[tokio::test]
 async fn open_tcp_connections_lose_nothing_when_their_peer_moves() {
-    let (pair, began) = (pair_configured(echo(b"").await, "").await, Instant::now());
+    let pair = pair_configured(echo(b"").await, "").await;
+    let began = Instant::now();
     shift(&pair, 0);
     let connect = async |_| TcpStream::connect(pair.listen).await.unwrap();
     let mut connections = join_all((0..2 * WORKERS).map(connect)).await;
@@ -54,8 +55,10 @@ async fn open_tcp_connections_lose_nothing_when_their_peer_moves() {
 
 #[tokio::test]
 async fn an_http_connection_moves_and_each_request_is_counted_once() {
-    let (pair, began) = (http_pair(web("a").await.0).await, Instant::now());
-    let (mut sender, mut count) = (one(pair.listen).await, 0);
+    let pair = http_pair(web("a").await.0).await;
+    let began = Instant::now();
+    let mut sender = one(pair.listen).await;
+    let mut count = 0;
     while moves(&pair.client).min(moves(&pair.server)) < 30 {
         assert!(began.elapsed() < SOON * 2, "{}", pair.client.text());
         for _ in 0..2 {
@@ -92,7 +95,8 @@ async fn workers_share_a_circuit_breaker() {
 
 #[tokio::test]
 async fn workers_share_a_rate_limit() {
-    let (pair, began) = (http_pair(web("a").await.0).await, Instant::now());
+    let pair = http_pair(web("a").await.0).await;
+    let began = Instant::now();
     pair.client.workers().set_active(WORKERS).unwrap();
     rules(&pair, &json!([{ "rateLimit": { "requestsPerSecond": 1, "burst": 30 } }]));
     let passes = async |_| outcome(&mut one(pair.listen).await, get("/")).await.0 == 200;

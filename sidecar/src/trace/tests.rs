@@ -23,7 +23,8 @@ fn headers(pairs: &[(&'static str, &str)]) -> HeaderMap {
 
 /// Returns the client's and the server's trace, and leaves what the application gets in `headers`.
 fn call(headers: &mut HeaderMap, samplers: [Option<Sampler>; 2]) -> (RecordTrace, RecordTrace) {
-    let (mut client, mut server) = (RecordTrace::new(), RecordTrace::new());
+    let mut client = RecordTrace::new();
+    let mut server = RecordTrace::new();
     client.read_headers(headers, samplers[0]);
     client.write_headers(headers);
     server.read_stream_header(&StreamHeader {

@@ -182,7 +182,8 @@ mod tests {
         let mut source = FlowSource::transparent(TransparentUdp::from_std(bound).unwrap());
         let descriptors = DescriptorBudget::new(1, 0);
         let ends = |to: &str| FlowKey { from: "127.0.0.1:9".parse().unwrap(), to: to.parse().ok() };
-        let (one, other) = (ends("127.0.0.71:0"), ends("127.0.0.72:0"));
+        let one = ends("127.0.0.71:0");
+        let other = ends("127.0.0.72:0");
         let socket = source.replies(one, &descriptors).unwrap();
         assert!(
             Arc::ptr_eq(&socket, &source.replies(one, &descriptors).unwrap()),

@@ -72,7 +72,9 @@ impl FlowTable {
         connection: &Connection,
         all: &Arc<UdpDirectionMetrics>,
     ) -> DatagramReader {
-        let (table, connection, all) = (self.clone(), connection.clone(), Arc::clone(all));
+        let table = self.clone();
+        let connection = connection.clone();
+        let all = Arc::clone(all);
         let task = tokio::spawn(async move {
             // the connection's owner handles the close
             let _ = table.run(&connection, &all).await;
@@ -101,7 +103,8 @@ impl FlowTable {
         connection: &Connection,
         all: &UdpDirectionMetrics,
     ) -> bool {
-        let (open, now) = (self.open.lock(), Instant::now());
+        let open = self.open.lock();
+        let now = Instant::now();
         open.deliver(first, now, all);
         for _ in 1..DATAGRAMS_PER_YIELD {
             let mut cx = Context::from_waker(Waker::noop());
@@ -168,7 +171,8 @@ mod tests {
 
     #[test]
     fn flow_ids_rotate_and_are_unique() {
-        let (table, sink) = (FlowTable::default(), sink(&UdpMetrics::default()));
+        let table = FlowTable::default();
+        let sink = sink(&UdpMetrics::default());
         let first = table.allocate(&sink).unwrap();
         let second = table.allocate(&sink).unwrap();
         assert_eq!((first.id, second.id), (FlowId(0), FlowId(1)));
@@ -187,7 +191,8 @@ mod tests {
 
     #[test]
     fn all_flow_ids_can_be_used() {
-        let (table, sink) = (FlowTable::default(), sink(&UdpMetrics::default()));
+        let table = FlowTable::default();
+        let sink = sink(&UdpMetrics::default());
         let all: Vec<FlowSlot> = std::iter::from_fn(|| table.allocate(&sink)).collect();
         assert_eq!(all.len(), 1 << 16);
         drop(all);
@@ -197,7 +202,8 @@ mod tests {
     #[test]
     fn datagrams_for_unknown_flows_are_counted() {
         let metrics = UdpMetrics::default();
-        let (table, sink) = (FlowTable::default(), sink(&metrics));
+        let table = FlowTable::default();
+        let sink = sink(&metrics);
         let place = table.allocate(&sink).unwrap();
         let all = metrics.direction(TrafficDirection::Outbound);
         let payload = [&place.id.prefix()[..], b"known"].concat();

@@ -61,6 +61,7 @@ impl CallerCounts {
 /// tells requests from connections.
 pub(crate) fn caller_key<'a>(parties: &TrafficParties<'a>) -> LabeledPairRef<'a> {
     let protocol = if parties.kind == TrafficKind::Connection { "tcp" } else { "http" };
-    let (service, peer) = (parties.known_service(), parties.caller);
+    let service = parties.known_service();
+    let peer = parties.caller;
     LabeledPairRef { service, peer, ..LabeledPairRef::unnamed(parties.side, protocol) }
 }

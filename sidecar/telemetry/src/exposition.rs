@@ -59,7 +59,8 @@ fn encode_histograms<'a, L: EncodeLabelSet>(
     }
     let mut family = encoder.encode_descriptor(name, help, None, MetricType::Histogram)?;
     for (labels, counts) in series {
-        let (sum, buckets) = (counts.sum(scale), counts.buckets(scale));
+        let sum = counts.sum(scale);
+        let buckets = counts.buckets(scale);
         let mut metric = family.encode_family(&labels)?;
         metric.encode_histogram::<NoLabelSet>(sum, counts.count(), &buckets, None)?;
     }

@@ -127,13 +127,15 @@ impl GroupTable {
 
     /// Returns and resets the counts. Idle groups are removed where room is getting short.
     pub(crate) fn take(&mut self, now: Instant) -> Vec<GroupRow> {
-        let (mut rows, is_crowded) = (Vec::new(), self.len > MAX_NAMED_GROUPS / 2);
+        let mut rows = Vec::new();
+        let is_crowded = self.len > MAX_NAMED_GROUPS / 2;
         self.services.retain(|service, kinds| {
             for ((side, by), groups) in KINDS.into_iter().zip(&mut *kinds) {
                 let is_crowded = is_crowded || groups.len() >= MAX_PER_DIRECTORY;
                 groups.retain(|name, group| {
                     if group.counts.requests > 0 {
-                        let (service, counts) = (service.clone(), mem::take(&mut group.counts));
+                        let service = service.clone();
+                        let counts = mem::take(&mut group.counts);
                         rows.push(GroupRow { side, service, by, name: name.clone(), counts });
                     }
                     !is_crowded || now < *group.idle_since.get_or_insert(now) + IDLE_PAIR_EXPIRY

@@ -31,7 +31,8 @@ pub(crate) const DURATION_SECONDS: BucketScale =
     BucketScale { bounds: &exponential::<12>(1_000, 4), divisor: 1e6 };
 
 const fn exponential<const N: usize>(first: u64, factor: u64) -> [u64; N] {
-    let (mut bounds, mut at) = ([first; N], 1);
+    let mut bounds = [first; N];
+    let mut at = 1;
     while at < N {
         bounds[at] = bounds[at - 1] * factor;
         at += 1;

@@ -128,7 +128,8 @@ impl<E: PairEntry> PairSlots<E> {
         let at = overflow.iter().position(|entry| entry.key().includes(key));
         let at = at.unwrap_or_else(|| {
             let unnamed = LabeledPair::new(LabeledPairRef::unnamed(key.side, key.protocol));
-            let (key, at) = (LabeledPair { is_overflow: true, ..unnamed }, overflow.len());
+            let key = LabeledPair { is_overflow: true, ..unnamed };
+            let at = overflow.len();
             overflow.push(E::new(key, PairPosition::Overflow(at)));
             at
         });

@@ -179,7 +179,8 @@ impl PairTable {
         match record.parties.kind {
             TrafficKind::Request => {
                 pair.response_time.record(&RESPONSE_SECONDS, micros(record.latency()));
-                let (status, grpc_status) = (record.status, record.grpc_status);
+                let status = record.status;
+                let grpc_status = record.grpc_status;
                 let outcome = TrafficOutcome { status, grpc_status, ..outcome };
                 let counts = pair.count(outcome, &mut self.outcomes);
                 if self.has_istio_histograms {

@@ -34,7 +34,8 @@ impl<'a> BorrowedRowKey<'a> {
     /// `None` if the traffic is not reported.
     fn of(parties: &TrafficParties<'a>) -> Option<Self> {
         let (peer_cluster, endpoint) = parties.peer.unzip();
-        let (side, service) = (parties.side, parties.reported_service()?);
+        let side = parties.side;
+        let service = parties.reported_service()?;
         let (caller, endpoint) = match side {
             ObservedBy::Client => (None, endpoint),
             ObservedBy::Server => (parties.caller, None),
@@ -49,7 +50,8 @@ impl<'a> BorrowedRowKey<'a> {
 
     fn into_owned(self) -> TrafficKey {
         let Self { side, service, caller, peer_cluster, endpoint } = self;
-        let (service, caller) = (service.clone(), caller.cloned());
+        let service = service.clone();
+        let caller = caller.cloned();
         TrafficKey { side, service, caller, peer_cluster, endpoint }
     }
 }
@@ -147,7 +149,8 @@ impl RowTable {
     /// The waiting requests, and the hosts of the endpoints that were used since the last call.
     pub(crate) fn take_peers(&mut self, now: Instant) -> Vec<PeerRow> {
         let peers = self.rows.values_mut().filter_map(|row| {
-            let (waiting, host) = (waiting::summarize(&row.live, now), mem::take(&mut row.host));
+            let waiting = waiting::summarize(&row.live, now);
+            let host = mem::take(&mut row.host);
             (waiting.count > 0 || !host.is_empty()).then(|| PeerRow {
                 key: row.key.clone(),
                 waiting,

@@ -144,7 +144,8 @@ impl TrafficSink {
         record: &TrafficRecord<'_>,
     ) -> Option<FailureReason> {
         let Some(group) = groups.of_call(record) else { return record.failure() };
-        let (failure, parties) = (record.failure_given(group.times), &record.parties);
+        let failure = record.failure_given(group.times);
+        let parties = &record.parties;
         if failure.is_none() && record.response_time.is_some() {
             group.times.record(record.service_time());
         }

@@ -91,7 +91,8 @@ impl ExampleCall {
 
 /// The sink and the metrics of `web` in `iad`.
 fn sidecar(naming: MetricsNaming) -> (TrafficSink, Metrics) {
-    let (sink, metrics) = (TrafficSink::default(), Metrics::new());
+    let sink = TrafficSink::default();
+    let metrics = Metrics::new();
     sink.register(&metrics, naming);
     sink.set_workload(ObservingWorkload {
         identity: ExampleCall::new().caller,
@@ -106,7 +107,8 @@ fn sidecar(naming: MetricsNaming) -> (TrafficSink, Metrics) {
 /// since Prometheus would reject it.
 #[track_caller]
 fn values(metrics: &Metrics, name: &str, labels: &str) -> Vec<f64> {
-    let (text, mut seen) = (metrics.encode(), BTreeSet::new());
+    let text = metrics.encode();
+    let mut seen = BTreeSet::new();
     let samples = text.lines().filter(|line| !line.starts_with('#'));
     let samples = samples.map(|line| line.rsplit_once(' ').unwrap());
     let wanted = samples.filter(|(series, _)| {

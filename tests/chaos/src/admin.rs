@@ -203,7 +203,8 @@ fn read(mut response: Response<Body>) -> Answer {
         return Answer::Done(body);
     }
     let text = |field: &str| body[field].as_str().unwrap_or_default().to_owned();
-    let (reason, message) = (text("reason"), text("message"));
+    let reason = text("reason");
+    let message = text("message");
     // These responses mean that the gateway cannot determine the outcome.
     if status == 504 || status == 500 || reason.is_empty() {
         return Answer::Unknown(format!("{reason}: {message}"));

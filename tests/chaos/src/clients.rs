@@ -57,7 +57,8 @@ impl Clients {
             recorder: Recorder::default(),
         });
         let threads = (0..clients).map(|client| {
-            let (shared, random) = (shared.clone(), StdRng::seed_from_u64(seed ^ client << 32));
+            let shared = shared.clone();
+            let random = StdRng::seed_from_u64(seed ^ client << 32);
             std::thread::spawn(move || shared.run(&format!("client {client}"), random))
         });
         Self { threads: threads.collect(), shared }

@@ -143,7 +143,8 @@ mod tests {
     #[test]
     fn a_stale_read_is_refused_and_a_concurrent_one_is_not() {
         let reader_begins_after = |late: bool| {
-            let (write, read) = (Add(1), saw(&[]));
+            let write = Add(1);
+            let read = saw(&[]);
             let mut steps = vec![Begin("w", write.clone())];
             if !late {
                 steps.push(Begin("r", read.clone()));

@@ -107,7 +107,8 @@ impl Fleet {
     #[track_caller]
     pub fn add(&mut self, disk: Option<u64>) -> &mut Member {
         let number = self.started + 1;
-        let (name, ip) = (format!("{}-{number}", self.name), loopback());
+        let name = format!("{}-{number}", self.name);
+        let ip = loopback();
         let data_dir = self.mesh.path(&format!("{name}-data"));
         let disk = disk.map(|bytes| {
             SmallDisk::mount(&data_dir, bytes).expect("whoever asks for a disk may mount one")
@@ -173,7 +174,8 @@ impl Fleet {
         // Two voters would tolerate no failure, so only one of two gateways votes.
         let goal = if self.members.len() < VOTERS { 1 } else { VOTERS };
         for member in &self.members {
-            let (name, mut seen) = (member.name().to_owned(), Value::Null);
+            let name = member.name().to_owned();
+            let mut seen = Value::Null;
             let what = format!("{name} sees {goal} voters");
             wait_until(SOON * 2, &what, || {
                 let Answer::Done(gateways) = member.admin().get("/v1/gateways") else {

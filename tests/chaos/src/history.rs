@@ -63,7 +63,8 @@ impl<O: Clone> Recorder<O> {
         let mut state = self.locked();
         let start = state.next();
         let calls = state.calls.entry(key.to_owned()).or_default();
-        let (client, invoked) = (client.to_owned(), self.began.elapsed());
+        let client = client.to_owned();
+        let invoked = self.began.elapsed();
         calls.push(Some(Call { client, operation, invoked, start, returned: None }));
         CallId(calls.len() - 1)
     }

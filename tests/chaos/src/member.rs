@@ -105,7 +105,8 @@ impl Member {
     /// Waits until it reports ready and its admin API responds.
     #[track_caller]
     pub fn wait_ready(&mut self) {
-        let (telemetry, name): (SocketAddr, _) = ((self.ip, 7445).into(), self.name().to_owned());
+        let telemetry: SocketAddr = (self.ip, 7445).into();
+        let name = self.name().to_owned();
         let context = self.mesh.path(&format!("contexts/{}.toml", self.context));
         wait_until(SOON, &format!("{name} is ready"), || {
             self.process.assert_running();

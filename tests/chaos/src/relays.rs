@@ -31,7 +31,8 @@ impl Relays {
     #[track_caller]
     pub(crate) fn start(ip: Ipv4Addr, seed: u64) -> Self {
         let relay = || {
-            let (listen, target) = ((loopback(), 7443).into(), (ip, 7443).into());
+            let listen = (loopback(), 7443).into();
+            let target = (ip, 7443).into();
             Relay::start(listen, target, Impairment::CLEAR, Impairment::CLEAR, seed)
                 .expect("a relay starts")
         };

@@ -102,7 +102,8 @@ impl Shared {
     fn clock() -> String {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let seconds = now.as_secs() % 86_400;
-        let (hours, minutes) = (seconds / 3600, seconds / 60 % 60);
+        let hours = seconds / 3600;
+        let minutes = seconds / 60 % 60;
         format!("{hours:02}:{minutes:02}:{:02}.{:03}", seconds % 60, now.subsec_millis())
     }
 
@@ -126,7 +127,8 @@ impl Shared {
         if state.cut || late {
             state.excused += 1;
         } else {
-            let (time, took) = (Self::clock(), began.elapsed());
+            let time = Self::clock();
+            let took = began.elapsed();
             state.failures.push(format!("at {time}, after {took:?}: {what}"));
         }
     }

@@ -35,7 +35,8 @@ impl RestartableSidecarBuilder<'_> {
     /// Starts it and waits until it is ready.
     #[track_caller]
     pub fn start(self) -> RestartableSidecar {
-        let (mesh, ip) = (self.fleet.mesh().clone(), loopback());
+        let mesh = self.fleet.mesh().clone();
+        let ip = loopback();
         let services: Vec<&String> = self.serve.iter().map(|(service, _)| service).collect();
         let account = (services.is_empty()).then_some(&self.name);
         let wanted = json!({"role": "workload", "services": services, "account": account});
@@ -104,8 +105,8 @@ impl RestartableSidecar {
     /// Waits until it reports ready.
     #[track_caller]
     pub fn wait_ready(&mut self) {
-        let (telemetry, what): (SocketAddr, _) =
-            ((self.ip, 7446).into(), format!("{} is ready", self.process.name()));
+        let telemetry: SocketAddr = (self.ip, 7446).into();
+        let what = format!("{} is ready", self.process.name());
         wait_until(SOON, &what, || {
             self.process.assert_running();
             get(telemetry, "/ready").is_ok_and(|answer| answer.status == 200)

@@ -56,7 +56,8 @@ impl fmt::Display for Summary {
             "", "count", "without writes", "without requests"
         )?;
         for (kind, of) in &self.kinds {
-            let (writes, requests) = (seconds(of.writes), seconds(of.requests));
+            let writes = seconds(of.writes);
+            let requests = seconds(of.requests);
             let named: Vec<&str> = of.named.iter().map(String::as_str).collect();
             let silent =
                 if of.silent > 0 { format!("; silent {} times", of.silent) } else { String::new() };
@@ -68,7 +69,9 @@ impl fmt::Display for Summary {
             )?;
         }
         if let Some(told) = &self.requests {
-            let (done, excused, failed) = (told.done, told.excused, told.failures.len());
+            let done = told.done;
+            let excused = told.excused;
+            let failed = told.failures.len();
             writeln!(
                 f,
                 "requests: {done} answered, {excused} failed where there was no path, {failed} \

@@ -124,7 +124,8 @@ fn first<T: PartialEq + std::fmt::Debug>(
 }
 
 fn services(admin: &Admin) -> Result<BTreeMap<String, Value>, String> {
-    let (mut all, mut after) = (BTreeMap::new(), String::new());
+    let mut all = BTreeMap::new();
+    let mut after = String::new();
     loop {
         let page = object(admin, &format!("/v1/services?limit={PAGE}{after}"))?;
         all.extend(page["services"].as_array().into_iter().flatten().map(service));

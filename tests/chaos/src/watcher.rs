@@ -215,8 +215,8 @@ mod tests {
 
     #[test]
     fn a_stream_resumes_with_a_cursor_and_restarts_without_one() {
-        let (synced, cursor) =
-            (json!({"type": "synced"}), json!({"type": "cursor", "cursor": "1.2"}));
+        let synced = json!({"type": "synced"});
+        let cursor = json!({"type": "cursor", "cursor": "1.2"});
         let first = [set("a.x", 1), set("b.x", 1), synced.clone()];
         let told = |streams: &[&[Value]]| after(streams).0;
         assert_eq!(told(&[&first, &[set("b.x", 2), synced.clone()]]), ["b.x 2"]);

@@ -241,7 +241,8 @@ fn service(writer: usize) -> String {
 
 impl Shared {
     fn write(&self, writer: usize) {
-        let (path, mut at) = (format!("/v1/exports/{}", service(writer)), writer);
+        let path = format!("/v1/exports/{}", service(writer));
+        let mut at = writer;
         for number in 0.. {
             if self.stop.load(Ordering::Relaxed) {
                 return;
@@ -291,7 +292,8 @@ mod tests {
 
     #[test]
     fn a_ledger_finds_what_was_lost_and_what_came_back() {
-        let (done, unknown) = (Answer::Done(Value::Null), Answer::Unknown("timeout".into()));
+        let done = Answer::Done(Value::Null);
+        let unknown = Answer::Unknown("timeout".into());
         let mut ledger = Ledger::default();
         for (value, added, withdrawn) in [
             ("stays", &done, None),

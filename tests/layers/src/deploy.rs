@@ -25,7 +25,8 @@ impl Unit {
     /// At the first line that is not understood.
     pub fn parse(text: &str) -> Result<Self, UnitError> {
         let mut unit = Self::default();
-        let (mut section, mut pending) = (String::new(), String::new());
+        let mut section = String::new();
+        let mut pending = String::new();
         for (number, line) in text.lines().enumerate() {
             let line = line.trim();
             if pending.is_empty() && (line.is_empty() || line.starts_with(['#', ';'])) {

@@ -94,7 +94,8 @@ fn users_and_groups_exist_and_are_not_root() {
     let made = made();
     for name in UNITS {
         let unit = Unit::parse(&read(&format!("systemd/{name}")).unwrap()).unwrap();
-        let (user, group) = (unit.values("Service", "User"), unit.values("Service", "Group"));
+        let user = unit.values("Service", "User");
+        let group = unit.values("Service", "Group");
         assert_eq!((user.len(), group.len()), (1, 1), "{name} names its user and its group");
         let dynamic = unit.values("Service", "DynamicUser") == ["yes"];
         for value in group.iter().chain(user.iter().filter(|_| !dynamic)) {

@@ -93,7 +93,8 @@ mod tests {
 
     #[test]
     fn ports_in_use_are_detected() {
-        let (one, other) = (loopback(), loopback());
+        let one = loopback();
+        let other = loopback();
         let tcp = TcpListener::bind((one, 7444)).unwrap();
         let udp = UdpSocket::bind((one, 7443)).unwrap();
         assert!(!is_unused(one, &[7444]) && !is_unused(one, &[7443]) && is_unused(one, &[7445]));

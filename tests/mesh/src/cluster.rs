@@ -104,7 +104,8 @@ impl Cluster {
     /// cluster's first gateway.
     #[track_caller]
     pub fn add_forwarder(&mut self) -> &mut Gateway {
-        let (ip, name) = (loopback(), self.next_name());
+        let ip = loopback();
+        let name = self.next_name();
         let mut args = self.args(ip, &name, &["--role", "forwarder"]);
         let place =
             args.iter().position(|arg| arg == "--admin").expect("a gateway has an admin API");
@@ -182,7 +183,8 @@ impl Cluster {
         context: String,
         args: Vec<String>,
     ) -> &mut Gateway {
-        let (data_dir, process) = (self.data_dir(name), self.mesh.process(name, &args));
+        let data_dir = self.data_dir(name);
+        let process = self.mesh.process(name, &args);
         let mut gateway = Gateway { mesh: self.mesh.clone(), ip, context, data_dir, args, process };
         gateway.wait_ready();
         self.gateways.push(gateway);
@@ -248,7 +250,8 @@ impl Gateway {
 
     /// Starts it again with the same data directory at another address, after it has ended.
     pub fn restart_at(&mut self, ip: Ipv4Addr) {
-        let (old, new) = (format!("{}:", self.ip), format!("{ip}:"));
+        let old = format!("{}:", self.ip);
+        let new = format!("{ip}:");
         self.args.iter_mut().for_each(|arg| *arg = arg.replace(&old, &new));
         self.mesh.advertise(self.process.name(), ip);
         self.ip = ip;
@@ -258,8 +261,8 @@ impl Gateway {
     /// Waits until it reports ready and its CLI context exists.
     #[track_caller]
     pub fn wait_ready(&mut self) {
-        let (telemetry, context) =
-            (self.telemetry(), self.mesh.path(&format!("contexts/{}.toml", self.context)));
+        let telemetry = self.telemetry();
+        let context = self.mesh.path(&format!("contexts/{}.toml", self.context));
         let what = format!("{} is ready", self.process.name());
         wait_until(SOON, &what, || {
             self.process.assert_running();

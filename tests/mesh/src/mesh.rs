@@ -241,7 +241,8 @@ impl Mesh {
     /// until all links are up.
     #[track_caller]
     pub fn federate(&self, clusters: &[&Cluster]) {
-        let (first, uses) = (clusters[0].name(), (clusters.len() - 1).to_string());
+        let first = clusters[0].name();
+        let uses = (clusters.len() - 1).to_string();
         self.ok(&["federation", "create", "--context", first]);
         let token = self.ok(&["federation", "invite", "--uses", &uses, "--context", first]);
         for cluster in &clusters[1..] {

@@ -28,7 +28,8 @@ impl Service {
     ) -> Self {
         let listener = TcpListener::bind(addr).unwrap_or_else(|error| panic!("{addr}: {error}"));
         let addr = listener.local_addr().expect("a bound listener has an address");
-        let (taken, stop) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicBool::new(false)));
+        let taken = Arc::new(AtomicU64::new(0));
+        let stop = Arc::new(AtomicBool::new(false));
         let service = Self { addr, taken: taken.clone(), stop: stop.clone() };
         let handle = Arc::new(handle);
         std::thread::spawn(move || {

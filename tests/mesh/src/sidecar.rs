@@ -147,7 +147,8 @@ impl SidecarBuilder {
     fn spawn_as(self, command: &str) -> Sidecar {
         let credential = self.credential();
         let name = format!("{}-{}", self.cluster, self.name);
-        let (ip, state_dir) = (loopback(), self.mesh.path(&format!("{name}-state")));
+        let ip = loopback();
+        let state_dir = self.mesh.path(&format!("{name}-state"));
         let mut args: Vec<String> = [
             ("--state-dir", state_dir.display().to_string()),
             ("--overlay", format!("{ip}:7443")),
@@ -260,7 +261,8 @@ impl Sidecar {
     /// Waits until it reports ready.
     #[track_caller]
     pub fn wait_ready(&mut self) {
-        let (telemetry, what) = (self.telemetry(), format!("{} is ready", self.process.name()));
+        let telemetry = self.telemetry();
+        let what = format!("{} is ready", self.process.name());
         wait_until(SOON, &what, || {
             self.process.assert_running();
             get(telemetry, "/ready").is_ok_and(|answer| answer.status == 200)

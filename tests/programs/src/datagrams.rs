@@ -49,7 +49,8 @@ pub(crate) fn send(to: SocketAddr, numbers: [&str; 3]) -> io::Result<()> {
     socket.connect(to)?;
     let over = Arc::new(AtomicBool::new(false));
     let heard = {
-        let (socket, over) = (Arc::clone(&socket), Arc::clone(&over));
+        let socket = Arc::clone(&socket);
+        let over = Arc::clone(&over);
         thread::spawn(move || hear(&socket, bytes, &over))
     };
     let total = rate.saturating_mul(seconds);
@@ -91,7 +92,8 @@ fn gaps(seen: &BTreeSet<u32>, total: u32) -> Vec<[u32; 2]> {
 /// Collects the sequence numbers of echoed packets. Fails if a packet has the wrong length.
 fn hear(socket: &UdpSocket, bytes: u32, over: &AtomicBool) -> io::Result<BTreeSet<u32>> {
     socket.set_read_timeout(Some(Duration::from_millis(100)))?;
-    let (mut buffer, mut seen) = (vec![0; 65_536], BTreeSet::new());
+    let mut buffer = vec![0; 65_536];
+    let mut seen = BTreeSet::new();
     while !over.load(Ordering::Relaxed) {
         match socket.recv(&mut buffer) {
             Ok(length) if length == bytes as usize => {

@@ -227,12 +227,14 @@ mod tests {
     #[test]
     fn gso_batch_arrives_as_separate_datagrams() {
         for gro in [false, true] {
-            let (a, b) =
-                (UdpSocket::bind("127.0.0.1:0").unwrap(), UdpSocket::bind("127.0.0.1:0").unwrap());
+            let a = UdpSocket::bind("127.0.0.1:0").unwrap();
+            let b = UdpSocket::bind("127.0.0.1:0").unwrap();
             if gro {
                 enable_gro(&b);
             }
-            let (one, two, short) = ([1u8; 1200], [2u8; 1200], [3u8; 7]);
+            let one = [1u8; 1200];
+            let two = [2u8; 1200];
+            let short = [3u8; 7];
             let parts = [IoSlice::new(&one), IoSlice::new(&two), IoSlice::new(&short)];
             send(&a, Some(b.local_addr().unwrap()), &parts, 1200).unwrap();
             let mut receiver = Receiver::new();
@@ -248,7 +250,8 @@ mod tests {
 
     #[test]
     fn empty_datagram_counts_as_a_datagram() {
-        let (a, b) = (UdpSocket::bind("[::1]:0").unwrap(), UdpSocket::bind("[::1]:0").unwrap());
+        let a = UdpSocket::bind("[::1]:0").unwrap();
+        let b = UdpSocket::bind("[::1]:0").unwrap();
         a.connect(b.local_addr().unwrap()).unwrap();
         send(&a, None, &[IoSlice::new(&[])], 0).unwrap();
         let mut receiver = Receiver::new();

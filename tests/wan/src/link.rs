@@ -146,7 +146,8 @@ impl LinkEnds {
 
     /// Writes one batch, if one is due, and returns its size.
     fn deliver(&self, from: usize) -> Option<u64> {
-        let (mut pipe, now) = (self.pipe(from), Instant::now());
+        let mut pipe = self.pipe(from);
+        let now = Instant::now();
         let part = pipe.poll(now)?;
         if part.with_slices(|slices| self.devices[1 - from].write(slices)).is_err() {
             pipe.send_failed(part.range.len() as u64);

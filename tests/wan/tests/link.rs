@@ -159,10 +159,12 @@ fn measure_under_load() -> Option<(f64, Duration)> {
         Direction::Forward,
         impairment.with_rate(NonZeroU64::new(2_500_000_000).unwrap(), 16 << 20),
     );
-    let ([receiver, sender], (mut client, mut server)) = (linked.udp(), linked.tcp());
+    let [receiver, sender] = linked.udp();
+    let (mut client, mut server) = linked.tcp();
     sender.connect(receiver.local_addr().unwrap()).unwrap();
     receiver.set_read_timeout(Some(5_000 * MS)).unwrap();
-    let (start, length) = (Instant::now(), 5_000 * MS);
+    let start = Instant::now();
+    let length = 5_000 * MS;
     let (bytes, mut errors) = thread::scope(|scope| {
         // A hypervisor can take milliseconds to wake a core that has halted.
         for _ in 0..thread::available_parallelism().unwrap().get() {
@@ -177,7 +179,8 @@ fn measure_under_load() -> Option<(f64, Duration)> {
             }
         });
         let bytes = scope.spawn(|| {
-            let (mut buffer, mut total) = (vec![0; 1 << 20], 0);
+            let mut buffer = vec![0; 1 << 20];
+            let mut total = 0;
             while let count @ 1.. = server.read(&mut buffer).unwrap() {
                 total += count as u64;
             }

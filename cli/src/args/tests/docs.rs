@@ -19,7 +19,9 @@ pub(super) fn pages() -> Vec<(String, String)> {
 /// Splits shell text into simple commands, and those into words. Redirections and comments also
 /// end a command.
 fn simple_commands(script: &str) -> Vec<Vec<String>> {
-    let (mut commands, mut words, mut word) = (Vec::new(), Vec::new(), String::new());
+    let mut commands = Vec::new();
+    let mut words = Vec::new();
+    let mut word = String::new();
     let mut quote = None;
     for c in script.replace("\\\n", " ").chars().chain(['\n']) {
         match (quote, c) {

@@ -42,7 +42,8 @@ pub(super) fn check(context: &str, namespace: &str) -> Vec<CheckResult> {
 /// The checks that need objects besides the installation's `own` pods.
 async fn check_cluster(client: &KubeClient<'_>, own: &[Pod]) -> Vec<CheckResult> {
     let (objects, failures) = ListedObjects::list(client).await;
-    let (pods, webhooks) = (objects.pods.as_deref(), objects.webhooks.as_deref());
+    let pods = objects.pods.as_deref();
+    let webhooks = objects.webhooks.as_deref();
     let mut checks = Vec::from_iter(placement::check(client.kubectl, own, pods.unwrap_or(&[])));
     checks.extend(profile::check(own, &objects));
     if let Some(pods) = pods {

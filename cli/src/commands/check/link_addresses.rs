@@ -37,7 +37,8 @@ fn probe(
     gateways: &[GatewayDetail],
 ) -> Result<Vec<LinkAddressProbe>> {
     let dialer = handshake_target(api.access(), status)?;
-    let (mut targets, mut advertised) = (Vec::new(), Vec::new());
+    let mut targets = Vec::new();
+    let mut advertised = Vec::new();
     for gateway in gateways {
         let node = gateway.node.parse::<NodeId>();
         let node = node.with_context(|| format!("invalid gateway node id {:?}", gateway.node))?;

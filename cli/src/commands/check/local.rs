@@ -10,7 +10,8 @@ const MIN_SOCKET_BUFFER: u64 = 4 << 20;
 
 /// Checks that only the owner can read the credential.
 pub(super) fn check_context(access: &AdminContext) -> CheckResult {
-    let (finding, shown) = (CheckBuilder::new("context"), access.path.display());
+    let finding = CheckBuilder::new("context");
+    let shown = access.path.display();
     match std::fs::metadata(&access.path) {
         Ok(meta) => match meta.permissions().mode() & 0o777 {
             mode if mode & 0o077 == 0 => {

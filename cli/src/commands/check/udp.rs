@@ -70,7 +70,8 @@ pub(super) fn check(access: &AdminContext, status: &StatusResponse) -> Vec<Check
 /// Returns the gateway's listen addresses. A wildcard is replaced by the advertised address, or by
 /// the host of `admin` if none is advertised.
 fn addresses(status: &StatusResponse, admin: &str) -> Result<BTreeSet<SocketAddr>> {
-    let (listen, host) = (&status.listen, advertised(status, admin));
+    let listen = &status.listen;
+    let host = advertised(status, admin);
     let resolve = || -> Result<Vec<SocketAddr>> {
         Ok(host.to_socket_addrs().with_context(|| format!("cannot resolve {host}"))?.collect())
     };
@@ -223,7 +224,8 @@ fn evaluate(addr: SocketAddr, probe: HandshakeResult) -> Vec<CheckResult> {
 }
 
 fn check_mtu(addr: SocketAddr, datagram_size: u16) -> CheckResult {
-    let (finding, usual) = (CheckBuilder::new("path MTU from here"), STANDARD_DATAGRAM);
+    let finding = CheckBuilder::new("path MTU from here");
+    let usual = STANDARD_DATAGRAM;
     let seen = format!("datagrams of {datagram_size} bytes reach {addr}");
     if datagram_size >= usual {
         return finding.ok(seen);

@@ -107,7 +107,8 @@ impl DashboardGuard {
         if request.method != Method::GET {
             return Err(READ_ONLY);
         }
-        let (path, query) = (request.uri.path(), request.uri.query().unwrap_or(""));
+        let path = request.uri.path();
+        let query = request.uri.query().unwrap_or("");
         if path == "/" && query.strip_prefix("token=").is_some_and(|t| equal(t, &self.token)) {
             return Ok(DashboardAction::SignIn);
         }

@@ -96,7 +96,8 @@ impl FileArgs {
 /// Describes each invalid field of a Kubernetes object, with its file and line. Placeholders only
 /// cause a warning, except in the objects that are `converted`.
 fn invalid_fields(object: &SourceDocument, converted: fn(&Value) -> bool) -> Vec<String> {
-    let (value, mut invalid) = (object.value(), Vec::new());
+    let value = object.value();
+    let mut invalid = Vec::new();
     let fields = manifests::check_field_types(&value);
     if fields.is_empty() && value.get("kind").is_none() {
         output::warn(&format!("{}: not a Kubernetes object: it has no kind", object.location("")));
@@ -120,7 +121,8 @@ fn parse_documents(
     read: fn(&str) -> Result<Vec<YamlNode>, YamlSyntaxError>,
     hint: &str,
 ) -> Result<Vec<SourceDocument>> {
-    let (mut found, mut errors) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut errors = Vec::new();
     for (file, text) in texts {
         match read(text) {
             Ok(nodes) => found

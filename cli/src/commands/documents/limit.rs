@@ -19,7 +19,8 @@ pub(super) fn check(count: usize) -> Result<()> {
 /// A lower bound on the number of documents in `text`. At the start of a line, `---` and `...` are
 /// never content (YAML 1.2.2, section 9.1.2).
 pub(super) fn min_document_count(text: &str) -> usize {
-    let (mut count, mut open) = (0, false);
+    let mut count = 0;
+    let mut open = false;
     for line in text.lines() {
         let marker = ["---", "..."].iter().find_map(|marker| line.strip_prefix(marker));
         let content = match marker.filter(|rest| rest.is_empty() || rest.starts_with([' ', '\t'])) {

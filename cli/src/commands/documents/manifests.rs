@@ -21,7 +21,9 @@ const MAX_ALIAS_BYTES: usize = 128 << 20;
 
 /// Parses the manifests in `text`. Each item of a top-level sequence counts as one.
 pub(super) fn read(text: &str) -> Result<Vec<YamlNode>, YamlSyntaxError> {
-    let (mut manifests, mut lines_before, mut budget) = (Vec::new(), 0, MAX_ALIAS_BYTES);
+    let mut manifests = Vec::new();
+    let mut lines_before = 0;
+    let mut budget = MAX_ALIAS_BYTES;
     for section in sections(text) {
         let section = section.trim_start_matches('\u{feff}');
         for part in json_objects(section).unwrap_or_else(|| vec![section.to_owned()]) {
@@ -43,7 +45,9 @@ pub(super) fn read(text: &str) -> Result<Vec<YamlNode>, YamlSyntaxError> {
 
 /// The texts between `---` lines, which kubectl parses separately.
 fn sections(text: &str) -> Vec<&str> {
-    let (mut sections, mut start, mut end) = (Vec::new(), 0, 0);
+    let mut sections = Vec::new();
+    let mut start = 0;
+    let mut end = 0;
     let mut follows_directive = false;
     for line in text.split_inclusive('\n') {
         let rest = line.strip_prefix("---").map(str::trim);
@@ -62,7 +66,8 @@ fn sections(text: &str) -> Vec<&str> {
 fn json_objects(text: &str) -> Option<Vec<String>> {
     text.trim_start().strip_prefix('{')?;
     let mut stream = serde_json::Deserializer::from_str(text).into_iter::<IgnoredAny>();
-    let (mut objects, mut start) = (Vec::new(), 0);
+    let mut objects = Vec::new();
+    let mut start = 0;
     while start < text.len() {
         stream.next()?.ok()?;
         let end = text.len() - text[stream.byte_offset()..].trim_ascii_start().len();

@@ -107,7 +107,9 @@ impl YamlNode {
 
     /// The line of the node at `path` (`spec.to[1]`), or of its closest existing ancestor.
     pub(super) fn line_of(&self, path: &str) -> u64 {
-        let (mut node, mut line, mut rest) = (self, self.line, path);
+        let mut node = self;
+        let mut line = self.line;
+        let mut rest = path;
         while !rest.is_empty() {
             let Some((further, at, left)) = node.step(rest) else { break };
             (node, line, rest) = (further, at, left);

@@ -26,7 +26,8 @@ impl FromStr for LabelEdit {
 }
 
 pub(super) fn update(edits: &[LabelEdit]) -> Result<MemberUpdateRequest> {
-    let (mut set, mut remove_labels) = (Vec::new(), Vec::new());
+    let mut set = Vec::new();
+    let mut remove_labels = Vec::new();
     for edit in edits.iter().cloned() {
         match edit {
             LabelEdit::Set(labels) => set.push(labels),

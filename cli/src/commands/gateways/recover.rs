@@ -40,7 +40,8 @@ impl RecoverArgs {
     pub(super) fn run(&self) -> Result<()> {
         let done = recover(&self.data_dir, self.seal_key_file.as_deref())
             .map_err(|error| CliError::new(error.reason(), error.to_string()))?;
-        let (restored, dir) = (done.restored, self.data_dir.display());
+        let restored = done.restored;
+        let dir = self.data_dir.display();
         output::print(&format!(
             "cluster {} is recovered in {dir} up to revision {}; the gateway is now {} and \
              replaces {}",

@@ -88,7 +88,8 @@ fn tables<S: Settings>() -> String {
 
 #[test]
 fn the_configuration_reference_is_current() {
-    let (gateway, sidecar) = (tables::<GatewaySettings>(), tables::<SidecarConfig>());
+    let gateway = tables::<GatewaySettings>();
+    let sidecar = tables::<SidecarConfig>();
     let health = tables::<HealthCheckSettings>();
     let page = format!("{INTRODUCTION}{GATEWAY}{gateway}{SIDECAR}{sidecar}{HEALTH}{health}")
         + INGRESS

@@ -131,7 +131,8 @@ impl ServiceLister<'_> {
 }
 
 fn timing_note(page: &ServicePage) -> String {
-    let (whole, rest) = (page.took_us / 1000, page.took_us % 1000 / 100);
+    let whole = page.took_us / 1000;
+    let rest = page.took_us % 1000 / 100;
     let node = output::printable(&page.node);
     format!(
         "# gateway {node} at revision {}: {whole}.{rest} ms, {} scanned",

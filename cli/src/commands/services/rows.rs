@@ -53,7 +53,8 @@ impl ServiceRows {
             TableWidth::Wide => [&COLUMNS[..], &WIDE_COLUMNS].concat(),
         };
         let header: Vec<_> = self.prefix.into_iter().chain(header).collect();
-        let (started, before) = (std::mem::replace(&mut self.started, true), self.widths.clone());
+        let started = std::mem::replace(&mut self.started, true);
+        let before = self.widths.clone();
         let fill = |mut table: TextTable, widths: &mut Vec<u16>| {
             rows.iter().for_each(|row| table.add(row.clone()));
             table.align(widths);

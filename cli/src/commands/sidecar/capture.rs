@@ -89,7 +89,10 @@ impl SidecarInitArgs {
             node_agent::install(agent, self.options.vip_range, &self.then)?;
             return exec_sidecar(&self.then);
         }
-        let (mode, check, print, once) = (self.capture, self.check, self.print, self.once);
+        let mode = self.capture;
+        let check = self.check;
+        let print = self.print;
+        let once = self.once;
         let config = self.options.build(mode, &LocalHost).map_err(|errors| usage_error(&errors))?;
         if print {
             let plan = CapturePlan::new(&config);

@@ -43,8 +43,8 @@ pub(super) fn install(addr: SocketAddr, range: VipRange, flags: &[OsString]) -> 
         .filter(|flag| !flag.starts_with("--agent"))
         .collect();
     let state_dir = state_dir(flags);
-    let (record, text) =
-        (state_dir.as_ref().map(|dir| dir.join(INSTALLED_RULES_FILE)), init_flags.join("\n"));
+    let record = state_dir.as_ref().map(|dir| dir.join(INSTALLED_RULES_FILE));
+    let text = init_flags.join("\n");
     if let Some(record) = &record {
         if is_installed(record, &text, range) {
             output::note("# reusing the capture rules of the previous sidecar");
@@ -102,7 +102,8 @@ fn request_install(
         .proxy(None)
         .build()
         .new_agent();
-    let (mut last_response, mut last_note) = (Instant::now(), String::new());
+    let mut last_response = Instant::now();
+    let mut last_note = String::new();
     loop {
         let note = match post(&agent, addr, flags) {
             Ok((status, body)) if status.is_success() => return output::print(body.trim_end()),

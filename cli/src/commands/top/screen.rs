@@ -62,7 +62,8 @@ impl FullScreen {
 
 /// Keeps the first `width` characters of `line`, and all of its colour sequences.
 fn cut(line: &str, width: usize) -> String {
-    let (mut shown, mut is_in_sequence) = (0, false);
+    let mut shown = 0;
+    let mut is_in_sequence = false;
     let is_kept = |c: &char| {
         if is_in_sequence || *c == '\u{1b}' {
             is_in_sequence = *c != 'm';

@@ -180,7 +180,8 @@ mod tests {
     #[test]
     fn client_errors_neither_make_a_service_fail_nor_hide_that_it_does() {
         let state = |ratio, party: &str, count| {
-            let (reason, example) = ("cancelled".to_owned(), String::new());
+            let reason = "cancelled".to_owned();
+            let example = String::new();
             let traffic = TrafficSummary {
                 requests: 1000,
                 success_ratio: Some(ratio),

@@ -21,7 +21,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// Runs the download and verifies every byte.
 pub(super) async fn download(from: SocketAddr, started_at: Instant) -> Result<ReadTimeline> {
     let mut body = open(from, &format!("/bytes/{DOWNLOAD_BYTES}?rate={DOWNLOAD_RATE}")).await?;
-    let (mut reads, mut received) = (ReadTimeline::default(), 0);
+    let mut reads = ReadTimeline::default();
+    let mut received = 0;
     while received < DOWNLOAD_BYTES {
         let chunk = next_chunk(&mut body).await;
         let chunk = chunk.with_context(|| format!("after {received} of {DOWNLOAD_BYTES} bytes"))?;
@@ -43,7 +44,8 @@ pub(super) async fn ticks(
     stop: CancellationToken,
 ) -> Result<ReadTimeline> {
     let mut body = open(from, &format!("/ticks/{TICK_COUNT}")).await?;
-    let (mut reads, mut checker) = (ReadTimeline::default(), TickChecker::default());
+    let mut reads = ReadTimeline::default();
+    let mut checker = TickChecker::default();
     while let Some(chunk) = stop.run_until_cancelled(next_chunk(&mut body)).await {
         checker.feed(&chunk.with_context(|| format!("after {} ticks", checker.count))?)?;
         reads.record(started_at.elapsed());

@@ -189,7 +189,8 @@ fn describe_failures<'a>(
 
 /// `failure` is the most frequent one of those that point to `reason`.
 fn remedy(service: &ServiceTraffic<'_>, reason: Reason, failure: &str) -> String {
-    let (name, cluster) = (&service.stats.service, service.cluster);
+    let name = &service.stats.service;
+    let cluster = service.cluster;
     let party = ResponsibleParty::of(failure);
     match reason {
         Reason::CancelledCalls => format!(

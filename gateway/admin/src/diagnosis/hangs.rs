@@ -65,7 +65,8 @@ fn hung_service(service: &ServiceTraffic<'_>) -> Option<DiagnosedCause> {
         () if is_silent => "none has been answered yet, which is normal only for long polls",
         () => return None,
     };
-    let (count, age) = (usize::try_from(waiting_requests).ok()?, oldest_waiting_ms? / 1000);
+    let count = usize::try_from(waiting_requests).ok()?;
+    let age = oldest_waiting_ms? / 1000;
     let detail = format!("{} waiting for up to {age} s; {comparison}", pluralize(count, "request"));
     let mut cause =
         cause(Reason::FailingService, service.location(), detail, service.hang_remedy());

@@ -57,7 +57,8 @@ struct UndeliveredCalls<'a> {
 
 impl<'a> UndeliveredCalls<'a> {
     fn new(edges: &'a [EdgeStats]) -> Self {
-        let (mut by_service, mut by_caller) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::new());
+        let mut by_service = BTreeMap::<_, Vec<_>>::new();
+        let mut by_caller = BTreeMap::new();
         for edge in edges.iter().filter(|edge| is_undelivered(edge)) {
             by_service.entry(&*edge.service).or_default().push((caller(edge), edge));
             by_caller.insert((caller(edge), &edge.cluster), edge);

@@ -35,7 +35,8 @@ impl ServiceTraffic<'_> {
     }
 
     pub(super) fn endpoint_location(&self, endpoint: &EndpointTraffic) -> CauseLocation {
-        let (name, host) = (endpoint.id.clone(), endpoint.host.clone());
+        let name = endpoint.id.clone();
+        let host = endpoint.host.clone();
         CauseLocation { kind: "endpoint".to_owned(), name, host, ..self.location() }
     }
 

@@ -55,7 +55,8 @@ pub(super) fn without_egress_support(state: &GatewayState) -> Vec<DiagnosedCause
         .filter(|row| row.release.starts_with("0.1."));
     let old: BTreeMap<_, _> = old.map(|row| (row.identity.clone(), row.workload)).collect();
     drop(live);
-    let (catalog, reason) = (state.replica.catalog(), Reason::EgressUnenforced);
+    let catalog = state.replica.catalog();
+    let reason = Reason::EgressUnenforced;
     let describe = |(identity, workload)| {
         let (policy, _) = catalog.egress_policies_of(&identity).pop()?;
         let at = location("sidecar", workload, &state.replica.node.cluster().name);

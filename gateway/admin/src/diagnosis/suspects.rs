@@ -24,8 +24,10 @@ pub(super) struct TrafficFindings {
 }
 
 pub(super) fn examine(state: &GatewayState, totals: &ServiceTotals) -> TrafficFindings {
-    let (mut offers, names) = (OfferIndex::default(), ClusterDirectory::new(&state.replica));
-    let (services, hanging) = (totals.services(state, &mut offers, |_| true), hanging(state));
+    let mut offers = OfferIndex::default();
+    let names = ClusterDirectory::new(&state.replica);
+    let services = totals.services(state, &mut offers, |_| true);
+    let hanging = hanging(state);
     let is_suspect = |stats: &&ServiceStats| {
         failures::is_suspect(&stats.traffic)
             || latency::is_suspect(stats)
@@ -89,7 +91,8 @@ impl<'a> SuspectExaminer<'a> {
         };
         let mut endpoints = [WINDOW_SECS, LATEST_SECS, TRIAL_SECS]
             .map(|seconds| traffic::endpoints(self.state, self.names, &name, seconds));
-        let (mut causes, mut history) = (Vec::new(), None);
+        let mut causes = Vec::new();
+        let mut history = None;
         for stats in clusters {
             let mut service = self.without_history(stats, &mut endpoints);
             // History only rules causes out, except that it shows a slow request to be repeated.

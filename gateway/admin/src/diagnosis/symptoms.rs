@@ -107,7 +107,8 @@ impl<'a> DependencyIndex<'a> {
     /// The calls that can explain `cause`: those of its own service that fail or are slow at least
     /// half as often as the calls to it.
     fn failing_calls(&self, cause: &DiagnosedCause) -> Option<impl Iterator<Item = &'a EdgeStats>> {
-        let (name, cluster) = (&*cause.location.name, &cause.location.cluster);
+        let name = &*cause.location.name;
+        let cluster = &cause.location.cluster;
         let count: fn(&EdgeStats) -> u64 = match reason_of(cause) {
             Reason::FailingService => {
                 |edge| failed(&edge.traffic).max(edge.traffic.overdue_requests)
@@ -130,10 +131,12 @@ fn fold_dependencies(causes: Vec<DiagnosedCause>, edges: &[EdgeStats]) -> Vec<Di
     let index = DependencyIndex::new(&causes, edges);
     let affected: Vec<HashSet<_>> =
         causes.iter().map(|cause| cause.affected.iter().collect()).collect();
-    let (mut parents, mut moves): (Vec<_>, _) = ((0..causes.len()).collect(), Vec::new());
+    let mut parents: Vec<_> = (0..causes.len()).collect();
+    let mut moves = Vec::new();
     for (position, cause) in causes.iter().enumerate().rev() {
         let root = index.failing_calls(cause).into_iter().flatten().find_map(|edge| {
-            let (caller, mut named) = (caller(edge), index.causes.get(&edge.service)?.iter());
+            let caller = caller(edge);
+            let mut named = index.causes.get(&edge.service)?.iter();
             let found = named.find(|at| {
                 affected[**at].contains(&caller) && reason_of(&causes[**at]) <= Reason::SlowService
             })?;
@@ -167,7 +170,8 @@ fn explains(
     (effect, other): &(Reason, DiagnosedCause),
 ) -> bool {
     use Reason::*;
-    let (here, there) = (&root.location, &other.location);
+    let here = &root.location;
+    let there = &other.location;
     let is_same_cluster = here.cluster == there.cluster;
     let is_same_place = is_same_cluster && here.name == there.name;
     let is_same_host = is_same_cluster && here.host.is_some() && here.host == there.host;

@@ -35,7 +35,8 @@ fn edge(caller: &str, traffic: TrafficSummary) -> EdgeStats {
 }
 
 fn point(at: u64, success: f64, median: f64) -> TrafficPoint {
-    let (success_ratio, p50_ms) = (Some(success), Some(median));
+    let success_ratio = Some(success);
+    let p50_ms = Some(median);
     TrafficPoint { at, per_second: 1.0, success_ratio, p50_ms, p99_ms: p50_ms, slow_requests: 0 }
 }
 
@@ -50,7 +51,8 @@ struct TrafficCase {
 
 impl TrafficCase {
     fn causes(&self, traffic: TrafficSummary) -> Vec<DiagnosedCause> {
-        let (service, cluster) = ("pay.shop".into(), Some("phx".into()));
+        let service = "pay.shop".into();
+        let cluster = Some("phx".into());
         let stats = ServiceStats {
             service,
             cluster,

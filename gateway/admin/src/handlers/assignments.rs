@@ -82,7 +82,8 @@ pub(super) async fn store(
 
 fn replace(platform: &PlatformMirror, mut request: AssignmentsRequest) -> Result<(), ApiError> {
     let inventory = take_inventory(&mut request, 0)?;
-    let (revision, all) = (request.revision, parse_assignments(request)?);
+    let revision = request.revision;
+    let all = parse_assignments(request)?;
     platform.replace(revision, all, inventory);
     Ok(())
 }
@@ -91,7 +92,8 @@ fn update(platform: &PlatformMirror, mut request: AssignmentsRequest) -> Result<
     let stored =
         platform.read().platform.as_ref().map_or(0, |known| known.inventory.object_count());
     let inventory = take_inventory(&mut request, stored)?;
-    let (revision, changed) = (request.revision, parse_assignments(request)?);
+    let revision = request.revision;
+    let changed = parse_assignments(request)?;
     let reassigned: Vec<String> = changed.iter().map(|(instance, _)| instance.clone()).collect();
     platform.edit_assignments(|assignments| {
         check_instance_count(assignments.len() + changed.len())?;

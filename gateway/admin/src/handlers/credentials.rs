@@ -26,7 +26,8 @@ const DEFAULT_TTL_SECS: u64 = 90 * 24 * 3600;
 const MAX_TTL_SECS: u64 = 366 * 24 * 3600;
 
 pub(super) async fn list(State(state): State<GatewayState>) -> Json<Vec<CredentialInfo>> {
-    let (catalog, now) = (state.replica.catalog(), unix_now());
+    let catalog = state.replica.catalog();
+    let now = unix_now();
     let shared = CredentialInfo {
         name: SHARED_NAME.to_owned(),
         id: shared_token(&catalog).map(|token| token.id.to_string()),
@@ -72,7 +73,8 @@ pub(super) async fn create(
             format!("{name} already has a credential: revoke it first, or choose another name");
         return Err(ApiError::from_reason("credential-exists", message));
     }
-    let (id, secret): (TokenId, [u8; 32]) = (rand::random::<[u8; 8]>().into(), rand::random());
+    let id: TokenId = rand::random::<[u8; 8]>().into();
+    let secret: [u8; 32] = rand::random();
     let expires_at = now + ttl;
     let kind = TokenKind::Operator { name: name.clone(), role };
     let verifier = secret_hash(&secret).into();

@@ -52,7 +52,8 @@ pub(super) async fn replace(
 fn parse_descriptions(body: &[u8]) -> Result<(u64, DescriptionMap), ApiError> {
     measure_body(body)?;
     let DescriptionsOutline { revision, services } = parse_outline("body", body)?;
-    let (count, limit) = (count_entries(services), CatalogLimit::Services.limit());
+    let count = count_entries(services);
+    let limit = CatalogLimit::Services.limit();
     if count > limit {
         let message = format!("{count} descriptions; the limit is {limit}");
         return Err(ApiError::invalid("services", message));

@@ -227,7 +227,8 @@ pub(super) struct ApplyError {
 
 impl ApplyError {
     fn invalid_documents(errors: ValidationReport) -> Self {
-        let (count, reported) = (errors.count, errors.errors.len());
+        let count = errors.count;
+        let reported = errors.errors.len();
         let more = if count > reported {
             format!(", of which {reported} are shown")
         } else {

@@ -12,8 +12,10 @@ pub(super) async fn list(State(state): State<GatewayState>) -> Json<EgressRespon
 }
 
 fn collect(state: &GatewayState) -> EgressResponse {
-    let (now, observed_seconds) = (state.telemetry.now(), state.replica.uptime().as_secs());
-    let (log, mut destinations) = (state.telemetry.outside(), Vec::new());
+    let now = state.telemetry.now();
+    let observed_seconds = state.replica.uptime().as_secs();
+    let log = state.telemetry.outside();
+    let mut destinations = Vec::new();
     for (caller, hosts) in log.callers() {
         let SpiffeRole::Workload { namespace, account } = caller.role() else { continue };
         destinations.extend(hosts.iter().map(|(to, entry)| EgressDestination {

@@ -66,7 +66,8 @@ fn collect(
 }
 
 fn to_api(state: &GatewayState, record: &EvacuationRecord) -> EvacuationInfo {
-    let (settings, (ended_at, cause)) = (&record.settings, record.undone.clone().unzip());
+    let settings = &record.settings;
+    let (ended_at, cause) = record.undone.clone().unzip();
     let (phase, reason) = match (cause, record.percent) {
         (None, ..100) => ("evacuating", None),
         (None, _) => ("evacuated", None),
@@ -179,7 +180,8 @@ fn parse_scope(
     cluster: Option<&str>,
     zone: Option<String>,
 ) -> Result<EvacuationScope, ApiError> {
-    let (catalog, own) = (state.replica.catalog(), &state.replica.node.cluster().name);
+    let catalog = state.replica.catalog();
+    let own = &state.replica.node.cluster().name;
     let cluster: ClusterName = match cluster {
         Some(name) => parse_field("cluster", name)?,
         None if zone.is_some() => own.clone(),
@@ -209,7 +211,8 @@ fn require(kind: &str, name: &str, known: &BTreeSet<String>) -> Result<(), ApiEr
 
 /// The zones in which `cluster` has a gateway or a known workload.
 fn zones(state: &GatewayState, cluster: &ClusterName) -> BTreeSet<String> {
-    let (catalog, mut zones) = (state.replica.catalog(), BTreeSet::new());
+    let catalog = state.replica.catalog();
+    let mut zones = BTreeSet::new();
     if let Some(link) = catalog.link(cluster) {
         zones.extend(link.gateways.values().map(|gateway| gateway.locality.zone.clone()));
         state.links.with_peer(link.peer.id, |peer| {

@@ -40,7 +40,8 @@ pub(super) async fn put(
 ) -> Result<Json<ExportInfo>, ApiError> {
     let command =
         export_command(&service, &request, ServiceHandle(rand::random_range(1..=u64::MAX)))?;
-    let (service, to) = (command.service.clone(), command.to.clone());
+    let service = command.service.clone();
+    let to = command.to.clone();
     if request.share && request.to.is_none() && request.cluster_selector.is_none() {
         return Ok(Json(share(&state, &actor, service).await?));
     }

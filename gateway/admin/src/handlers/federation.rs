@@ -141,6 +141,8 @@ fn remaining_link(catalog: &Catalog, cluster: &ClusterName) -> Option<ApiWarning
 }
 
 fn cluster_warning(reason: &str, cluster: &ClusterName, message: String) -> ApiWarning {
-    let (reason, path, name) = (reason.to_owned(), "cluster".to_owned(), cluster.to_string());
+    let reason = reason.to_owned();
+    let path = "cluster".to_owned();
+    let name = cluster.to_string();
     ApiWarning { reason, path, name, closest: None, message }
 }

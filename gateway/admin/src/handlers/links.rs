@@ -151,7 +151,8 @@ pub(super) async fn invite(
     let ttl = seconds("ttl_seconds", request.ttl_seconds, DEFAULT_INVITE_TTL_SECS, MAX_TTL_SECS)?;
     let token =
         linking::invite(&state.replica, &actor.0, for_cluster, Duration::from_secs(ttl)).await?;
-    let (id, expires_at) = (token.core.id_text(), token.core.expires_at);
+    let id = token.core.id_text();
+    let expires_at = token.core.expires_at;
     tracing::info!(token = id, by = actor.0, "link invite created");
     Ok(Json(CreatedToken { id, token: token.to_string(), expires_at, warnings: Vec::new() }))
 }

@@ -27,7 +27,8 @@ pub(super) async fn set(
     JsonBody(request): JsonBody<LogLevelRequest>,
 ) -> Result<Json<LogLevelResponse>, ApiError> {
     let change = parse_change(&request)?;
-    let (seconds, filter) = (change.seconds, change.filter.clone());
+    let seconds = change.seconds;
+    let filter = change.filter.clone();
     let mut response = LogLevelResponse { processes: Vec::new(), skipped: Vec::new(), seconds };
     let gateways = named_gateways(&state.replica, &state.siblings, &request.target);
     let workloads = gateways.is_empty().then(|| named_workloads(&state, &request.target));
@@ -77,7 +78,8 @@ fn named_gateways(
 }
 
 fn named_workloads(state: &GatewayState, target: &str) -> Result<Vec<WorkloadId>, ApiError> {
-    let (id, service) = (target.parse::<WorkloadId>().ok(), target.parse::<ServiceName>().ok());
+    let id = target.parse::<WorkloadId>().ok();
+    let service = target.parse::<ServiceName>().ok();
     let mut workloads: Vec<_> = id.filter(|id| state.workloads.is_alive(*id)).into_iter().collect();
     if let Some(service) = &service {
         workloads

@@ -67,7 +67,8 @@ pub(super) async fn revoke(
     let ends_at = causeway_runtime::clock::unix_now() + lifetime.as_secs();
     let body = causeway_catalog::Revoke { subjects: subjects.clone(), ends_at };
     let command = causeway_gateway_state::command(&actor.0, body);
-    let (issued_before, by) = (command.at, command.by.clone());
+    let issued_before = command.at;
+    let by = command.by.clone();
     let named = request.identity.as_deref();
     let warning = named.and_then(|name| NameChecker::new(&state).check_revoked_identity(name));
     propose_command(&state.replica, command).await?;

@@ -122,9 +122,10 @@ fn activity(
     service: &ServiceName,
     window: u32,
 ) -> ServiceActivity {
-    let (telemetry, names) = (&state.telemetry, ClusterDirectory::new(&state.replica));
-    let (mut offers, mut own) =
-        (OfferIndex::scan(&state.services, |_| true), OfferIndex::default());
+    let telemetry = &state.telemetry;
+    let names = ClusterDirectory::new(&state.replica);
+    let mut offers = OfferIndex::scan(&state.services, |_| true);
+    let mut own = OfferIndex::default();
     offers.load(&state.services, [service]);
     own.load(&state.services, [service]);
     let edges = |select: &dyn Fn(&EdgeKey) -> bool| {

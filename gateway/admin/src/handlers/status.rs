@@ -16,8 +16,9 @@ pub(super) async fn show(State(state): State<GatewayState>) -> Json<StatusRespon
         let imports: usize = state.links.read().values().map(|peer| peer.imports.len()).sum();
         (live.attached.len(), live.presence.workload_count(), imports)
     };
-    let (cluster, catalog, node) =
-        (state.replica.cluster(), state.replica.catalog(), &state.replica.node);
+    let cluster = state.replica.cluster();
+    let catalog = state.replica.catalog();
+    let node = &state.replica.node;
     let registry_status = state.replica.registry.status();
     let names = state.siblings.names().into_iter();
     let not_ready = state.status.readiness_blockers();

@@ -23,7 +23,8 @@ pub(super) async fn poll(
     if let (Some(service), None) = (&filter.service, query.after) {
         require_service(&state.services, &state.telemetry, service)?;
     }
-    let (names, own) = (ClusterDirectory::new(&state.replica), state.replica.node.cluster().id);
+    let names = ClusterDirectory::new(&state.replica);
+    let own = state.replica.node.cluster().id;
     let page = {
         let mut log = state.telemetry.events();
         let next = log.position(state.telemetry.now_micros());

@@ -100,7 +100,8 @@ mod tests {
 
     #[test]
     fn an_overdue_renewal_is_reported() {
-        let (minute, issued) = (Duration::from_secs(60), SystemTime::now());
+        let minute = Duration::from_secs(60);
+        let issued = SystemTime::now();
         let validity =
             SvidValidity { issued, renew_at: issued + 16 * HOUR, not_after: issued + 24 * HOUR };
         let check = |after: Duration| gateway_svid(validity, issued + after);

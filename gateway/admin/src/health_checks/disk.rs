@@ -55,7 +55,8 @@ mod tests {
 
     #[test]
     fn the_result_follows_the_last_probe() {
-        let (dir, now) = (Path::new("/data"), Instant::now());
+        let dir = Path::new("/data");
+        let now = Instant::now();
         let took = |ms| DiskStatus { latency: Duration::from_millis(ms), failure: None };
         let healthy = writable(dir, &took(3), now);
         assert_eq!(

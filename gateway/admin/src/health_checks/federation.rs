@@ -131,7 +131,8 @@ fn missing_link(catalog: &Catalog, member: &FederationMember) -> Option<Membersh
 }
 
 fn dispute(member: &FederationMember) -> Option<MembershipProblem> {
-    let (name, by) = (&member.cluster.name, member.disputed_by.as_ref()?);
+    let name = &member.cluster.name;
+    let by = member.disputed_by.as_ref()?;
     let cause = format!(
         "{by} removed or demoted {name} while losing the right to do so, which other members may \
          have accepted"

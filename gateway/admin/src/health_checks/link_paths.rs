@@ -162,7 +162,8 @@ pub(super) fn link(observed: &LinkObservation<'_>, own: ClusterId) -> (Reason, C
 
 /// Finds the most important fault of this gateway's paths and connections.
 fn classify(observed: &LinkObservation<'_>, own: ClusterId) -> (Reason, CheckResult) {
-    let (cluster, name) = (observed.cluster, format!("link {}", observed.cluster));
+    let cluster = observed.cluster;
+    let name = format!("link {}", observed.cluster);
     let description = observed.describe();
     if observed.paused != (false, false) {
         return (Reason::LinkPaused, paused(name, description, observed));
@@ -282,7 +283,8 @@ pub(super) fn stale_imports(observed: &LinkObservation<'_>) -> Option<CheckResul
     if !is_in_use {
         return None;
     }
-    let (cluster, stale_for) = (observed.cluster, observed.stale_for?);
+    let cluster = observed.cluster;
+    let stale_for = observed.stale_for?;
     let seen = format!("no update for {}", format_rough_duration(stale_for));
     let cause = format!("{cluster} is unresponsive: {}", observed.describe_staleness(stale_for));
     let fix = format!(
@@ -337,7 +339,8 @@ fn one_way(
 ) -> Option<CheckResult> {
     let lost = observed.lost_directions();
     let &(from, to) = lost.first()?;
-    let (from, to) = (observed.gateway_label(from, own), observed.gateway_label(to, own));
+    let from = observed.gateway_label(from, own);
+    let to = observed.gateway_label(to, own);
     let more = if lost.len() > 1 {
         format!(", and likewise in {}", pluralize(lost.len() - 1, "more direction"))
     } else {

@@ -44,13 +44,15 @@ impl LinkControlView {
 }
 
 pub(super) fn check(state: &GatewayState, now: Instant, found: &mut CheckFindings) {
-    let (catalog, paths) = (state.replica.catalog(), state.forwarder.paths());
+    let catalog = state.replica.catalog();
+    let paths = state.forwarder.paths();
     let own = GatewayId { cluster: state.replica.node.cluster().id, node: state.replica.node.id() };
     let reached_by = state.forwarder.sibling_reachability();
     let is_alive = |node: &NodeId| state.siblings.read().dead_for(now, *node).is_none();
     // The check of the federation reports a refusal, which is no fault of the network.
     for link in catalog.links().filter(|link| !catalog.is_refused_by(link)) {
-        let (cluster, (link_state, stale_for)) = (link.peer.id, links::link_state(state, link));
+        let cluster = link.peer.id;
+        let (link_state, stale_for) = links::link_state(state, link);
         let control = state.links.with_peer(cluster, |peer| LinkControlView::new(peer, own, now));
         let control = control.unwrap_or_default();
         let mut of_link: Vec<_> =
@@ -96,7 +98,8 @@ pub(super) fn check(state: &GatewayState, now: Instant, found: &mut CheckFinding
 
 /// Reports transit that replaces a direct path. After a day, that counts as intended.
 fn lost_direct(observed: &LinkObservation<'_>, time: Duration) -> Option<CheckResult> {
-    let (cluster, via) = (observed.cluster, observed.via.join(", "));
+    let cluster = observed.cluster;
+    let via = observed.via.join(", ");
     let is_explained = observed.paths.iter().any(|path| path.drops_large_packets);
     (!via.is_empty() && !is_explained && time < Duration::from_secs(86_400)).then(|| {
         let cause = format!("the gateways of {cluster} no longer respond directly over UDP or TCP");

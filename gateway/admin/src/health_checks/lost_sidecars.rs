@@ -61,10 +61,12 @@ pub(super) fn check(lost: &[LostSidecarInfo]) -> CheckResult {
 
 /// A cause for each service of a sidecar that this gateway has lost, until that is replaced.
 pub(crate) fn causes(state: &GatewayState) -> Vec<DiagnosedCause> {
-    let (catalog, lost) = (state.replica.catalog(), state.telemetry.statuses().lost.clone());
+    let catalog = state.replica.catalog();
+    let lost = state.telemetry.statuses().lost.clone();
     let mut causes = Vec::new();
     for LostSidecar { workload, since, reported } in lost {
-        let (identity, host) = (&reported.identity, &reported.status.host);
+        let identity = &reported.identity;
+        let host = &reported.status.host;
         let detail = format!(
             "it went silent without shutting down: it is frozen or was killed, its host failed, or \
              the network to it is down (workload {workload} of {identity})"

@@ -8,15 +8,17 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::{Instant, SystemTime};
 
 pub(crate) fn check(state: &GatewayState) -> CheckFindings {
-    let (mut found, here) =
-        (CheckFindings::default(), local(&state.replica, "gateway", state.replica.node.id()));
-    let (now, probe) = (Instant::now(), state.status.disk.status());
+    let mut found = CheckFindings::default();
+    let here = local(&state.replica, "gateway", state.replica.node.id());
+    let now = Instant::now();
+    let probe = state.status.disk.status();
     let writable = disk::writable(state.status.disk.dir(), &probe, now);
     let failing_for = probe.failure.map(|(_, since)| now.saturating_duration_since(since));
     set_age(found.add(Reason::FailingDisk, &here, writable), failing_for);
     found.add(Reason::FullDisk, &here, disk::available(state.status.disk.dir()));
 
-    let (svid, wall_time) = (state.replica.node.svid().current(), SystemTime::now());
+    let svid = state.replica.node.svid().current();
+    let wall_time = SystemTime::now();
     let validity = certificates::SvidValidity {
         issued: svid.issued_at(),
         renew_at: svid.renew_at(),
@@ -42,7 +44,8 @@ pub(crate) fn check(state: &GatewayState) -> CheckFindings {
 }
 
 fn check_signing(replica: &ClusterReplica, here: &CauseLocation, found: &mut CheckFindings) {
-    let (node, seal) = (&replica.node, replica.seal_keys());
+    let node = &replica.node;
+    let seal = replica.seal_keys();
     let store = node.seal_store();
     let seal_key = certificates::seal_key(node.role(), store.known().first(), seal.as_ref().err());
     found.add(Reason::CannotSign, here, seal_key);

@@ -69,8 +69,10 @@ pub(super) fn check(
     current: &Result<(), ProposeError>,
     health: &VoterHealth<'_>,
 ) -> CheckResult {
-    let (voters, learners) = (status.voters.len(), status.learners.len());
-    let (voters, learners) = (pluralize(voters, "voter"), pluralize(learners, "learner"));
+    let voters = status.voters.len();
+    let learners = status.learners.len();
+    let voters = pluralize(voters, "voter");
+    let learners = pluralize(learners, "learner");
     let members = format!("{voters}, {learners}, revision {}", status.applied);
     if let Some(failure) = &status.failure {
         let fix = "fix this gateway's disk, then restart it; the other gateways continue without \
@@ -167,7 +169,8 @@ pub(super) fn replica(status: &RegistryStatus, lag: Option<ReplicaLag>) -> Check
 
 /// Checks how many more voters can fail.
 pub(super) fn voters(status: &RegistryStatus, health: &VoterHealth<'_>) -> CheckResult {
-    let (all, (responding, silent)) = (status.voters.len(), health.partition(&status.voters));
+    let all = status.voters.len();
+    let (responding, silent) = health.partition(&status.voters);
     let seen = health.describe(&status.voters);
     let majority = all / 2 + 1;
     if !silent.is_empty() {
@@ -300,7 +303,8 @@ mod tests {
 
     #[test]
     fn no_leader_despite_a_quorum_has_its_own_cause() {
-        let (one, lost) = (silent(&[3]), Err(ProposeError::NoLeader { answering: 2, voters: 3 }));
+        let one = silent(&[3]);
+        let lost = Err(ProposeError::NoLeader { answering: 2, voters: 3 });
         let check = super::check(
             &RegistryStatus { leader: None, ..follower() },
             &lost,

@@ -28,7 +28,10 @@ pub(crate) async fn check(state: &GatewayState) -> CheckFindings {
 /// are all unavailable.
 fn check_imports(state: &GatewayState) -> CheckFindings {
     let catalog = state.replica.catalog();
-    let (mut seen, mut shared, mut scanned, mut all) = (HashSet::new(), HashSet::new(), 0, 0);
+    let mut seen = HashSet::new();
+    let mut shared = HashSet::new();
+    let mut scanned = 0;
+    let mut all = 0;
     let mut down = service_health::DownServices::default();
     for peer in catalog.links().map(|link| &link.peer) {
         all += state.links.with_peer(peer.id, |peer| peer.imports.len()).unwrap_or_default();
@@ -71,7 +74,8 @@ fn excluded_imports(
     state: &GatewayState,
     shared: &HashSet<ServiceName>,
 ) -> Vec<imports::ExcludedImport> {
-    let (names, mut conflicts) = (ClusterDirectory::new(&state.replica), Vec::new());
+    let names = ClusterDirectory::new(&state.replica);
+    let mut conflicts = Vec::new();
     let select = |name: &ServiceName| shared.contains(name);
     state.services.scan(usize::MAX, &select, &mut |merged| conflicts.extend(merged.conflicts));
     let excluded = conflicts.into_iter().map(|lost| imports::ExcludedImport {
@@ -107,7 +111,8 @@ fn import_page(
 
 /// Checks documents and revocations for unknown names.
 fn check_names(state: &GatewayState) -> CheckFindings {
-    let (mut found, mut unknown) = (CheckFindings::default(), Vec::new());
+    let mut found = CheckFindings::default();
+    let mut unknown = Vec::new();
     for (kind, name, warning) in NameChecker::new(state).check_stored_documents() {
         let place = format!("{} {name}, {}", kind.to_lowercase(), warning.path);
         let fault = broken_reference(state, kind, &name, &warning);

@@ -65,7 +65,8 @@ pub(super) fn sibling(
     status: &LastSiblingStatus<'_>,
     mode: SiblingMode,
 ) -> (Reason, CheckResult) {
-    let (node, name) = (facts.node, format!("gateway {}", facts.node));
+    let node = facts.node;
+    let name = format!("gateway {}", facts.node);
     if mode == SiblingMode::Drained {
         // It ignores probes so that no traffic goes through it, and may be stopped for maintenance.
         let liveness = if status.unresponsive_for().is_some() {

@@ -129,7 +129,8 @@ mod tests {
 
     #[test]
     fn an_expiring_root_is_reported_in_time() {
-        let (now, day) = (SystemTime::now(), Duration::from_secs(24 * 3600));
+        let now = SystemTime::now();
+        let day = Duration::from_secs(24 * 3600);
         assert_eq!(root(None, now + 365 * day, now).state, "ok");
         let near = root(None, now + 29 * day, now);
         assert!(near.state == "warning" && near.fix.unwrap().contains("causeway ca rotate"));

@@ -33,7 +33,8 @@ impl KnownNames {
         state: &GatewayState,
         pending: Arc<BTreeSet<(&'static str, String)>>,
     ) -> Self {
-        let (namespaces, identities) = (OnceCell::new(), OnceCell::new());
+        let namespaces = OnceCell::new();
+        let identities = OnceCell::new();
         Self {
             replica: state.replica.clone(),
             workloads: state.workloads.clone(),

@@ -13,7 +13,8 @@ const MAX_WARNINGS: usize = 10_000;
 impl NameChecker {
     /// Returns warnings for all stored documents, each with the document's kind and name.
     pub(crate) fn check_stored_documents(&self) -> Vec<(&'static str, String, ApiWarning)> {
-        let (catalog, mut found) = (self.state.replica.catalog(), Vec::new());
+        let catalog = self.state.replica.catalog();
+        let mut found = Vec::new();
         for kind in stored_kinds().filter(|kind| Self::has_references(kind.name())) {
             for name in kind.names(&catalog, None, usize::MAX).unwrap_or_default() {
                 if found.len() >= MAX_WARNINGS {

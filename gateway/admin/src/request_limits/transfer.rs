@@ -55,7 +55,8 @@ pub(super) async fn receive(
 ) -> Result<Body, ApiError> {
     let announced = usize::try_from(body.size_hint().lower()).unwrap_or(limit);
     let mut buffer = Vec::with_capacity(announced.min(limit));
-    let (mut chunks, mut lag) = (body.into_data_stream(), TransferLag::default());
+    let mut chunks = body.into_data_stream();
+    let mut lag = TransferLag::default();
     while let Some(chunk) = lag.wait(slot, chunks.next()).await.ok_or_else(too_slow)? {
         let chunk = chunk.map_err(|error| ApiError::invalid("body", error))?;
         if buffer.len() + chunk.len() > limit {
@@ -100,7 +101,8 @@ pub(super) fn send(response: Response, slot: Arc<RequestSlot>) -> Response {
 
 /// Returns `None` unless all of `body` was passed on.
 async fn forward(body: Body, frames: &mpsc::Sender<Bytes>, slot: &RequestSlot) -> Option<()> {
-    let (mut chunks, mut lag) = (body.into_data_stream(), TransferLag::default());
+    let mut chunks = body.into_data_stream();
+    let mut lag = TransferLag::default();
     while let Some(chunk) = chunks.next().await {
         for frame in chunk.ok()?.chunks(FRAME_BYTES) {
             // A slice would keep the whole chunk alive.

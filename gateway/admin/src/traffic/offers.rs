@@ -62,7 +62,9 @@ impl OfferIndex {
     fn add(&mut self, view: ServiceView) {
         let offers = self.by_service.entry(view.name.clone()).or_default();
         for offer in view.offers {
-            let (cluster, healthy, total) = (offer.cluster.id, offer.healthy, offer.total);
+            let cluster = offer.cluster.id;
+            let healthy = offer.healthy;
+            let total = offer.total;
             offers.push(OfferedEndpoints { cluster, healthy, total });
             for identity in offer.identities {
                 self.by_identity.entry(identity).or_default().push(view.name.clone());

@@ -53,7 +53,8 @@ fn withdrawn_services(
 impl ServiceTotals {
     /// Asks all linked clusters at once, and waits at most `patience`.
     pub(crate) async fn gather(state: &GatewayState, seconds: u32, patience: Duration) -> Self {
-        let (mut up, mut linked) = (Vec::new(), LinkedAnswers::new());
+        let mut up = Vec::new();
+        let mut linked = LinkedAnswers::new();
         for link in state.replica.catalog().links() {
             match causeway_gateway_links::link_state(state, link).0 {
                 "up" => up.push(link.peer.id),

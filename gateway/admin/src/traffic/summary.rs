@@ -13,7 +13,8 @@ const SLOW_FACTOR: u32 = 5;
 pub(super) fn summarize<'a>(
     parts: impl IntoIterator<Item = (&'a TrafficCounts, u32)>,
 ) -> TrafficSummary {
-    let (mut all, mut rates) = (TrafficCounts::default(), TrafficSummary::default());
+    let mut all = TrafficCounts::default();
+    let mut rates = TrafficSummary::default();
     for (counts, seconds) in parts {
         let rate = |count: u64| count as f64 / f64::from(seconds.max(1));
         rates.requests_per_second += rate(counts.requests);

@@ -178,7 +178,8 @@ impl LinkSpec {
 
     /// Returns the steps from `from` to this spec.
     fn policy_steps(&self, cluster: &ClusterName, from: &Self) -> Vec<PlanStep> {
-        let (mut steps, mut was) = (Vec::new(), from.precondition());
+        let mut steps = Vec::new();
+        let mut was = from.precondition();
         let path = [
             ("spec.mergeNamespaces", self.merge_namespaces != from.merge_namespaces),
             ("spec.stale", self.stale != from.stale),
@@ -239,7 +240,8 @@ fn token_mismatch(
     context: &PlanContext,
     cluster: &ClusterName,
 ) -> Option<(&'static str, String)> {
-    let (core, own) = (&token.core, &context.own);
+    let core = &token.core;
+    let own = &context.own;
     if core.cluster != *cluster {
         let rule = format!(
             "the token is from cluster {}: use that as the link's name, or use a token from \

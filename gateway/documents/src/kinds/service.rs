@@ -81,7 +81,8 @@ spec:
         to: &ServiceSpec,
         errors: &mut FieldErrors,
     ) -> Vec<PlanStep> {
-        let (had, ports) = (from.map(|from| from.ports.0.clone()), to.ports.0.clone());
+        let had = from.map(|from| from.ports.0.clone());
+        let ports = to.ports.0.clone();
         if ports.is_empty() && had.as_ref().is_some_and(|had| !had.is_empty()) {
             let rule = "a service that has ports must keep at least one: list its ports, or delete \
                 the service";
@@ -89,7 +90,8 @@ spec:
             return Vec::new();
         }
         let first = had.as_ref().is_some_and(PortSet::is_empty);
-        let (was, service) = (Precondition::Service(had), name.clone());
+        let was = Precondition::Service(had);
+        let service = name.clone();
         // Gateways of earlier releases support declaring ports, but not changing them.
         vec![if first {
             PlanStep::change("spec.ports", was, DeclarePorts { service, ports })

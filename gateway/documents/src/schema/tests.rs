@@ -8,7 +8,8 @@ pub(crate) fn has_fields_of(schema: &Value, value: &Value, path: &str) {
     match value {
         Value::Object(fields) if schema.get("properties").is_some() => {
             let known = schema["properties"].as_object().unwrap();
-            let (known, have): (Vec<_>, Vec<_>) = (known.keys().collect(), fields.keys().collect());
+            let known: Vec<_> = known.keys().collect();
+            let have: Vec<_> = fields.keys().collect();
             assert_eq!(known, have, "{path}");
             for (name, value) in fields {
                 has_fields_of(&schema["properties"][name], value, &format!("{path}.{name}"));

@@ -54,7 +54,8 @@ impl MeasurementSender {
         cluster: ClusterId,
         plan: &PathPlan,
     ) -> Duration {
-        let (link, now) = (MeasuredLink { shared, sockets, tables, cluster }, Instant::now());
+        let link = MeasuredLink { shared, sockets, tables, cluster };
+        let now = Instant::now();
         let detours = tables.detours_to(cluster);
         self.probes.retain(|via, _| detours.iter().any(|detour| detour.hop.next == *via));
         let intervals = detours.iter().map(|detour| self.probe(&link, detour, now));
@@ -113,7 +114,8 @@ impl MeasuredLink<'_> {
             has_udp: false,
             idle_interval_s: 0,
         };
-        let (path, kind) = (detour_id(detour.hop.next), PathEventKind::Probe(detour.path.sent()));
+        let path = detour_id(detour.hop.next);
+        let kind = PathEventKind::Probe(detour.path.sent());
         _ = shared.path_events.try_send(PathEvent { cluster, path, at: Instant::now(), seq, kind });
         self.send_through(detour, |to| probe_packet(to, &probe.encode(&key)));
     }

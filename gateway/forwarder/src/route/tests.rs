@@ -117,7 +117,9 @@ fn every_admission_rule() {
     let sidecar = Some(SourceClass::Workload(CLIENT));
     let link = Some(SourceClass::Link(cluster(2), NodeId(2)));
     let sibling = Some(SourceClass::Sibling(SIBLING));
-    let (own, peer, silent) = (cluster(1), cluster(2), cluster(3));
+    let own = cluster(1);
+    let peer = cluster(2);
+    let silent = cluster(3);
     let mine = workload(1, CLIENT);
     let theirs = workload(2, WorkloadId(0xd));
     let service = |handle| Cid::service(own, handle, 77);

@@ -152,8 +152,10 @@ pub(super) async fn run(fallback: Arc<TcpFallback>, sources: Vec<IpAddr>) -> Inf
     let dialer = TunnelDialer { sources, metrics: shared.tunnels.metrics.clone() };
     let mut gateways: FxHashMap<SourceClass, FallbackState> = FxHashMap::default();
     loop {
-        let (tables, now) = (shared.tables.load_full(), Instant::now());
-        let (mut before, mut aliases) = (std::mem::take(&mut gateways), TunnelAliases::default());
+        let tables = shared.tables.load_full();
+        let now = Instant::now();
+        let mut before = std::mem::take(&mut gateways);
+        let mut aliases = TunnelAliases::default();
         for targets in tables.targets.chunk_by(|a, b| a.class == b.class) {
             let class = targets[0].class;
             let new = || FallbackState::new(now);
@@ -234,7 +236,8 @@ impl TcpFallback {
     /// Whether UDP works in both directions.
     fn udp_works(&self, first: &ForwardTarget, responds: bool, now: Instant) -> bool {
         let since_ms = self.shared.millis(now).saturating_sub(PROBE_TIMEOUT_MS);
-        let (tables, inputs) = (self.shared.tables.load(), self.shared.inputs());
+        let tables = self.shared.tables.load();
+        let inputs = self.shared.inputs();
         let mut balanced = tables.balanced_with(first).into_iter();
         responds && inputs.sources.has_udp_probe(first.class, since_ms)
             || balanced.any(|other| other.is_listener() && other.responds())
@@ -262,7 +265,9 @@ impl TcpFallback {
         dialer: &TunnelDialer,
     ) -> Arc<Tunnel> {
         let tunnel = Tunnel::new(&dialer.metrics);
-        let (this, running, dialer) = (Arc::clone(self), Arc::clone(&tunnel), dialer.clone());
+        let this = Arc::clone(self);
+        let running = Arc::clone(&tunnel);
+        let dialer = dialer.clone();
         self.runtime().spawn(async move {
             match running.unless_closed(dialer.connect(&addrs)).await {
                 Ok(stream) => {

@@ -23,7 +23,8 @@ const ADMISSION_TIMEOUT: Duration = Duration::from_secs(60);
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 
 pub(super) async fn run(fallback: Arc<TcpFallback>, listener: TcpListener) -> Infallible {
-    let (mut acceptor, mut unadmitted) = (None, VecDeque::new());
+    let mut acceptor = None;
+    let mut unadmitted = VecDeque::new();
     loop {
         let accepted = listener.accept().await.and_then(|(tcp, from)| {
             let acceptor = match &acceptor {
@@ -49,7 +50,8 @@ pub(super) async fn run(fallback: Arc<TcpFallback>, listener: TcpListener) -> In
             tracing::debug!(remote = %from, "refused a TCP fallback connection: too many are open");
             continue;
         }
-        let (tunnel, serving) = (Tunnel::new(&tunnels.metrics), Arc::clone(&fallback));
+        let tunnel = Tunnel::new(&tunnels.metrics);
+        let serving = Arc::clone(&fallback);
         tunnels.insert(&tunnel);
         unadmitted.push_back((tunnel.addr(), from.ip()));
         fallback.runtime().spawn(async move {

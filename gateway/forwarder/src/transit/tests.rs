@@ -166,13 +166,15 @@ fn describe(action: EnvelopeAction<'_>) -> String {
 fn every_admission_rule_for_envelopes() {
     let tables = tables();
     let from = |id: u32| Some(SourceClass::Link(cluster(id), NodeId(u64::from(id) * 10)));
-    let (neighbor, sibling) = (from(NEIGHBOR), Some(SourceClass::Sibling(SIBLING)));
+    let neighbor = from(NEIGHBOR);
+    let sibling = Some(SourceClass::Sibling(SIBLING));
     let here = short(workload(OWN, ATTACHED));
     let far = short(workload(FAR, ATTACHED));
     let gateway = |id, node| Cid::gateway(cluster(id), node, 3);
     let service = |handle| Cid::service(cluster(OWN), handle, 77);
     let endpoint = |tag| Cid::endpoint(cluster(OWN), Epoch(1), tag, 5);
-    let (behind, strange) = (workload(BEHIND, WorkloadId(5)), gateway(UNLINKED, NodeId(5)));
+    let behind = workload(BEHIND, WorkloadId(5));
+    let strange = gateway(UNLINKED, NodeId(5));
     type Case = (&'static str, Option<SourceClass>, (u32, u8), PacketHeader, &'static str);
     let cases: Vec<Case> = vec![
         // Which sources may send an envelope.
@@ -348,8 +350,8 @@ fn every_admission_rule_for_envelopes() {
 #[test]
 fn a_neighbor_envelope_needs_no_transit_and_reaches_only_gateways() {
     let tables = tables();
-    let (link, sibling) =
-        (SourceClass::Link(cluster(PLAIN), NodeId(50)), SourceClass::Sibling(SIBLING));
+    let link = SourceClass::Link(cluster(PLAIN), NodeId(50));
+    let sibling = SourceClass::Sibling(SIBLING);
     let gateway = |id, node| Cid::gateway(cluster(id), node, 3);
     for (class, origin, dcid, expected) in [
         (link, PLAIN, gateway(OWN, HERE), "own"),
@@ -518,7 +520,8 @@ fn without_a_path_packets_go_to_one_sibling_that_has_one() {
     kill(&|target| {
         [BEHIND, PLAIN, OTHER].map(cluster).iter().any(|&id| target.cluster() == Some(id))
     });
-    let (sidecar, sibling) = (SourceClass::Workload(ATTACHED), SourceClass::Sibling(SIBLING));
+    let sidecar = SourceClass::Workload(ATTACHED);
+    let sibling = SourceClass::Sibling(SIBLING);
     let link = SourceClass::Link(cluster(NEIGHBOR), NodeId(20));
     assert_eq!(to(sidecar, BEHIND), "wrap 127.0.0.20:7443", "its own way comes first");
     assert_eq!(to(sidecar, PLAIN), "send 127.0.0.2:7443");

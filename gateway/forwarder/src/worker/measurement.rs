@@ -32,7 +32,8 @@ impl BatchProcessor<'_, '_, '_> {
         reply: &ProbeReply,
     ) -> Option<()> {
         self.tables.own_link_key(cluster).filter(|key| verify(bytes, key))?;
-        let (path, kind) = (detour_id(via_of(flow)?), PathEventKind::Reply(reply.arrivals?));
+        let path = detour_id(via_of(flow)?);
+        let kind = PathEventKind::Reply(reply.arrivals?);
         let event = PathEvent { cluster, path, at: self.now, seq: reply.seq, kind };
         self.worker.shared.path_events.try_send(event).ok()
     }
@@ -43,8 +44,10 @@ impl BatchProcessor<'_, '_, '_> {
         flow: u64,
         bytes: &[u8; PROBE_LEN],
     ) -> Option<()> {
-        let (shared, tables) = (&self.worker.shared, self.tables);
-        let (from, status) = (transit_addr(origin), ResponderStatus::default());
+        let shared = &self.worker.shared;
+        let tables = self.tables;
+        let from = transit_addr(origin);
+        let status = ResponderStatus::default();
         let mut probe = verify_probe(tables, &shared.cookie_secret, bytes, from, status)?;
         let to = match probe.class {
             SourceClass::Link(of, node) if of == origin => Cid::measurement(origin, node, flow),

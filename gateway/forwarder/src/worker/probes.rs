@@ -71,7 +71,8 @@ impl BatchProcessor<'_, '_, '_> {
         message: &ReceivedMessage<'_>,
         arrival: ProbeArrival,
     ) -> Result<(), DropReason> {
-        let (shared, from) = (&self.worker.shared, message.from);
+        let shared = &self.worker.shared;
+        let from = message.from;
         let now_ms = self.now_ns / 1_000_000;
         let known = self.tables.sources.get(&from);
         if known.is_some_and(|source| !source.probes.try_acquire(self.now_ns, 1)) {

@@ -27,7 +27,8 @@ pub(crate) async fn serve(
     send: SendStream,
     request: &JoinFederation,
 ) {
-    let (token, remote) = (token_id_text(&request.token), connection.remote_address());
+    let token = token_id_text(&request.token);
+    let remote = connection.remote_address();
     let outcome = match verify(&state.replica, connection, request).await {
         Ok(()) => admit(&state.replica, request).await,
         Err(error) => Err(error),
@@ -37,7 +38,8 @@ pub(crate) async fn serve(
     let (reply, code) = match outcome {
         Ok(roster) => (messages(&roster), CloseCode::Done),
         Err(error) => {
-            let (reason, error) = (error.reason(), explain(&error));
+            let reason = error.reason();
+            let error = explain(&error);
             tracing::warn!(%remote, token, reason, "federation token refused: {error}");
             (vec![refusal(0, reason, error).into()], CloseCode::TokenRefused)
         }
@@ -104,7 +106,8 @@ async fn verify(
 
 /// Admits the sender, unless it only wants a preview or was admitted in an earlier attempt.
 async fn admit(replica: &ClusterReplica, request: &JoinFederation) -> Result<Roster, LinkError> {
-    let (invite, content) = (InviteId(request.token), &request.profile.content);
+    let invite = InviteId(request.token);
+    let content = &request.profile.content;
     let cluster = match content.profile() {
         Some(joining) if is_authentic(&request.profile) => &joining.cluster,
         _ => return Err(CommandRefusal::from(StatementError::Invalid).into()),

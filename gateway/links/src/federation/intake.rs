@@ -52,7 +52,8 @@ async fn record(
 ) -> Result<(), LinkError> {
     let catalog = replica.catalog();
     let Some(federation) = catalog.federation() else { return Ok(()) };
-    let (signer, mut roster) = (MemberSigner::of(replica)?, federation.roster.clone());
+    let signer = MemberSigner::of(replica)?;
+    let mut roster = federation.roster.clone();
     let mut new = Vec::new();
     for (sender, queue) in received {
         new.extend(select(&mut roster, &signer, sender, &queue.statements).await);

@@ -82,7 +82,8 @@ async fn fetch(
     labels: ClusterLabels,
     preview: bool,
 ) -> Result<FetchedRoster, LinkError> {
-    let (replica, core) = (&state.replica, &token.core);
+    let replica = &state.replica;
+    let core = &token.core;
     let signer = MemberSigner::of(replica)?;
     let catalog = replica.registry.current().await?;
     catalog.require_no_federation()?;
@@ -124,9 +125,11 @@ async fn exchange(
     request: JoinFederation,
 ) -> Result<Vec<Arc<SignedStatement>>, LinkError> {
     let (send, recv) = connection.open_bi().await.map_err(|error| incomplete(token, error))?;
-    let (mut writer, mut reader) = (FrameWriter::new(send), FrameReader::new(recv));
+    let mut writer = FrameWriter::new(send);
+    let mut reader = FrameReader::new(recv);
     writer.send(&LinkMessage::from(request)).await.map_err(|error| incomplete(token, error))?;
-    let (mut received, mut bytes) = (Vec::new(), 0);
+    let mut received = Vec::new();
+    let mut bytes = 0;
     while bytes <= MAX_ROSTER_BYTES {
         match reader.next::<LinkMessage>().await.map_err(|error| incomplete(token, error))? {
             Some(LinkMessage::Statements(batch)) if batch.statements.is_empty() => {

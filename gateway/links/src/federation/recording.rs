@@ -33,7 +33,8 @@ pub(super) async fn record_received(
     while !pending.is_empty() {
         let (batch, rest) =
             pending.split_at(batch_len(pending.iter().map(|prepared| &prepared.statement)));
-        let (statements, cause) = (batch.to_vec(), StatementCause::Received);
+        let statements = batch.to_vec();
+        let cause = StatementCause::Received;
         commit(replica, by, RecordStatements { statements, cause }).await?;
         pending = rest;
     }

@@ -27,7 +27,8 @@ fn lost(from: u64, to: u64) -> PairReports {
 async fn reports_from_forwarders_and_unknown_gateways_are_ignored() {
     let fixture = Fixture::start().await;
     let state = &fixture.state;
-    let (iad, other) = (state.replica.node.cluster().id, NodeId(9));
+    let iad = state.replica.node.cluster().id;
+    let other = NodeId(9);
     let ca = ClusterCa::create(&cluster("phx", 2).trust_domain, SystemTime::now()).unwrap();
     let command = EstablishLink {
         invite: None,

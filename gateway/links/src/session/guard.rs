@@ -26,7 +26,8 @@ impl<'h> LinkSessionGuard<'h> {
         links: &'h LinkTable,
         peer: &LinkedGateway,
     ) -> Option<(Self, Option<(Epoch, Revision)>)> {
-        let (cluster, node) = (peer.cluster.id, peer.node);
+        let cluster = peer.cluster.id;
+        let node = peer.node;
         let opened = links.with_peer_mut(cluster, |linked| {
             *linked.sessions.entry(node).or_insert(0) += 1;
             linked.imports.handle_open(Instant::now(), node)

@@ -227,7 +227,8 @@ impl<'h> IncomingHandler<'h> {
     }
 
     fn handle_reports(&self, now: Instant, reports: &PairReports) {
-        let (catalog, own) = (self.state.replica.catalog(), self.state.replica.node.cluster().id);
+        let catalog = self.state.replica.catalog();
+        let own = self.state.replica.node.cluster().id;
         let Some(link) = catalog.link_by_id(self.peer.cluster.id) else { return };
         let is_member = |gateway| is_link_gateway(&catalog, own, link, gateway);
         self.with_peer(|linked| linked.health.handle_peer_reports(now, reports, is_member));
@@ -235,7 +236,8 @@ impl<'h> IncomingHandler<'h> {
     }
 
     fn handle_descriptions(&self, received: Descriptions) {
-        let (cluster, node) = (self.peer.cluster.id, self.peer.node);
+        let cluster = self.peer.cluster.id;
+        let node = self.peer.node;
         let dropped = self.state.links.handle_descriptions(cluster, node, received);
         if dropped > 0 {
             let cluster = &self.peer.cluster.name;

@@ -135,7 +135,8 @@ mod tests {
 
     fn exports(removed: usize) -> LinkMessage {
         let removed = vec![ServiceHandle(1); removed];
-        let (from, to) = (Revision(1), Revision(2));
+        let from = Revision(1);
+        let to = Revision(2);
         Exports { epoch: Epoch(1), from, to, snapshot: None, upserts: Vec::new(), removed }.into()
     }
 
@@ -169,7 +170,8 @@ mod tests {
 
     fn reports(count: usize) -> LinkMessage {
         let end = |id| GatewayId { cluster: ClusterId::new(id).unwrap(), node: NodeId(1) };
-        let (from, to) = (end(1), end(2));
+        let from = end(1);
+        let to = end(2);
         let report =
             PairReport { from, to, unix_ms: 1, received_ago_ms: 1, reported_ago_ms: 1, status: 0 };
         PairReports { reports: vec![report; count] }.into()
@@ -184,7 +186,8 @@ mod tests {
     /// throttles allow.
     #[test]
     fn a_busy_peer_is_never_throttled() {
-        let (start, mut limits) = (Instant::now(), LinkRateLimits::new());
+        let start = Instant::now();
+        let mut limits = LinkRateLimits::new();
         assert!(!(0..20).any(|_| limits.charge(start, &exports(512))));
         assert!(!(0..4096).any(|_| limits.charge(start, &endpoints())));
         assert!(!limits.charge(start, &gone(65_536)));
@@ -204,7 +207,8 @@ mod tests {
 
     #[test]
     fn even_empty_route_updates_are_limited_to_two_per_second() {
-        let (start, mut limits) = (Instant::now(), LinkRateLimits::new());
+        let start = Instant::now();
+        let mut limits = LinkRateLimits::new();
         let few: LinkMessage = Routes { transit: true, paths: Vec::new() }.into();
         let mut taken = 0;
         for ms in 0..60_000 {
@@ -240,7 +244,8 @@ mod tests {
             reports(256),
             routes(),
         ] {
-            let (start, mut limits) = (Instant::now(), LinkRateLimits::new());
+            let start = Instant::now();
+            let mut limits = LinkRateLimits::new();
             let first = (0..1_000_000).find(|_| limits.charge(start, &message));
             assert!(first.is_some(), "{message:.40?}");
             let wait = limits.resume_at(start).unwrap() - start;

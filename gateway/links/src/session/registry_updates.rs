@@ -47,7 +47,8 @@ pub(super) fn record_confirmation(state: &GatewayState, peer: &LinkedGateway, re
     if !awaited || revision < cluster.ca.roots_changed || revision > catalog.revision() {
         return;
     }
-    let (state, name) = (state.clone(), peer.cluster.name.clone());
+    let state = state.clone();
+    let name = peer.cluster.name.clone();
     let by = format!("gateway {} of cluster {name}", peer.node);
     let tasks = state.tasks.clone();
     tasks.spawn("link roots", async move {
@@ -70,7 +71,8 @@ pub(super) fn record_facts(
     peer: &LinkedGateway,
     facts: Facts,
 ) -> JoinHandle<()> {
-    let (state, peer) = (state.clone(), peer.clone());
+    let state = state.clone();
+    let peer = peer.clone();
     let tasks = state.tasks.clone();
     tasks.spawn("link facts", async move {
         let cluster = peer.cluster.name.clone();
@@ -101,7 +103,8 @@ pub(super) fn record_facts(
 /// Removes a link that the peer removed. Retries until it is gone, because the peer cannot repeat
 /// the request.
 pub(super) fn remove_link(state: &GatewayState, peer: &LinkedGateway) {
-    let (state, peer) = (state.clone(), peer.clone());
+    let state = state.clone();
+    let peer = peer.clone();
     let tasks = state.tasks.clone();
     tasks.spawn("link removal", async move {
         let stop = state.tasks.token();

@@ -64,8 +64,8 @@ impl<'h> ServiceUpdates<'h> {
         imports: bool,
         now: Instant,
     ) -> Self {
-        let (exports, endpoints) =
-            (ExportUpdates::new(state, peer, have, now), EndpointUpdates::new(state, peer));
+        let exports = ExportUpdates::new(state, peer, have, now);
+        let endpoints = EndpointUpdates::new(state, peer);
         let mut updates = Self { links: &state.links, peer, exports, endpoints, imports };
         updates.resync(now);
         updates
@@ -217,7 +217,8 @@ impl<'h> ServiceUpdates<'h> {
             (result, change)
         });
         if let Some(result) = result.filter(|result| result.dropped > 0) {
-            let (cluster, node) = (&self.peer.cluster.name, self.peer.node);
+            let cluster = &self.peer.cluster.name;
+            let node = self.peer.node;
             tracing::debug!(
                 %cluster, %node, %handle, dropped = result.dropped,
                 unasked = result.unsolicited,

@@ -24,7 +24,8 @@ pub(super) struct SimulatedHop {
 }
 
 pub(super) fn hop(mbit: u64, rtt_ms: u64) -> SimulatedHop {
-    let (delay, return_delay) = (rtt_ms * 500, rtt_ms * 500);
+    let delay = rtt_ms * 500;
+    let return_delay = rtt_ms * 500;
     SimulatedHop { rate: mbit * MBIT, buffer: 60_000, delay, return_delay, ..Default::default() }
 }
 
@@ -198,7 +199,8 @@ impl SimulatedLink {
 
     /// When the packet arrives, and when a reply to it would.
     fn transmit(&mut self, path: usize, bytes: u64) -> Option<(u64, u64)> {
-        let (mut at, mut back) = (self.millis * 1000, 0);
+        let mut at = self.millis * 1000;
+        let mut back = 0;
         for &index in &self.paths[path].hops {
             let hop = &mut self.hops[index];
             let done = hop.free_at.max(at) + bytes * 1_000_000 / hop.rate;

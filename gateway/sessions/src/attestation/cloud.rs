@@ -95,7 +95,8 @@ impl AttestationMethod for CloudAttestation<'_> {
         _: WorkloadId,
     ) -> Result<SpiffeId, RequestError> {
         let AttestedInstance { admit, instance } = admitted;
-        let (attestor, identity) = (&admit.attestor, &admit.identity);
+        let attestor = &admit.attestor;
+        let identity = &admit.identity;
         tracing::info!(
             instance, %attestor, %identity,
             "workload admitted by cloud instance identity"
@@ -216,7 +217,8 @@ fn verify(
         ),
         refresh_issuer: None,
     };
-    let (mut found, mut candidates) = (None, Vec::new());
+    let mut found = None;
+    let mut candidates = Vec::new();
     for active in attestors {
         let result = identify(active, presented).and_then(|instance| {
             Ok((admission_candidates(active, &instance, services)?, instance))
@@ -330,7 +332,8 @@ fn admission_candidates(
     instance: &CloudInstance,
     services: &[ServiceName],
 ) -> Result<Vec<AdmissionCandidate>, CloudRejection> {
-    let (attestor, name) = (&active.name, &instance.name);
+    let attestor = &active.name;
+    let name = &instance.name;
     let refused =
         |stage, reason, message| CloudRejection { stage, reason, message, refresh_issuer: None };
     let matching: Vec<&Admission> = active.attestor.instance_admissions(&instance.terms).collect();
@@ -350,8 +353,8 @@ fn admission_candidates(
         .iter()
         .filter(serves)
         .filter_map(|admission| {
-            let (namespace, account) =
-                (admission.namespace.clone(), admission.service_account.clone()?);
+            let namespace = admission.namespace.clone();
+            let account = admission.service_account.clone()?;
             Some(AdmissionCandidate { attestor: attestor.clone(), namespace, account })
         })
         .collect();

@@ -39,7 +39,8 @@ impl AttestationMethod for KubernetesAttestation<'_> {
     ) -> Result<AdmitWorkload, RequestError> {
         // Reads from the leader: an attestor or key may have just been added or removed.
         let (catalog, leaderless) = latest_catalog(replica).await?;
-        let (own, now) = (replica.node.cluster(), causeway_runtime::clock::unix_now());
+        let own = replica.node.cluster();
+        let now = causeway_runtime::clock::unix_now();
         let issuers = || issuers(attestors.for_platform(&catalog, Attest::KUBERNETES));
         let evaluate = || verify(&own.name, &issuers(), &self.0.evidence.0, now);
         let mut result = evaluate();
@@ -196,8 +197,8 @@ fn verify(
     token: &str,
     now: u64,
 ) -> Result<Vec<AttestedAccount>, ServiceAccountError> {
-    let (mut accounts, mut refused) =
-        (Vec::new(), ServiceAccountError::NoAttestor(cluster.clone()));
+    let mut accounts = Vec::new();
+    let mut refused = ServiceAccountError::NoAttestor(cluster.clone());
     for (attestor, loaded) in issuers {
         let attestor = attestor.clone();
         let next = match loaded {
@@ -262,12 +263,14 @@ fn account(
     let none = || ServiceAccountError::NoAccount(subject.chars().take(128).collect());
     let claims = token.claims.get("kubernetes.io").ok_or_else(none)?;
     let text = |path: &str| claims.pointer(path).and_then(Value::as_str).ok_or_else(none);
-    let (namespace, name) = (text("/namespace")?, text("/serviceaccount/name")?);
+    let namespace = text("/namespace")?;
+    let name = text("/serviceaccount/name")?;
     if subject != format!("system:serviceaccount:{namespace}:{name}") {
         return Err(none());
     }
     let invalid = ServiceAccountError::Name;
-    let (namespace, name) = (namespace.parse().map_err(invalid)?, label_of(name).map_err(invalid)?);
+    let namespace = namespace.parse().map_err(invalid)?;
+    let name = label_of(name).map_err(invalid)?;
     let issued_at = token.claims.get("iat").and_then(Value::as_u64).ok_or_else(none)?;
     let age = now.saturating_sub(issued_at);
     if age > MAX_TOKEN_AGE_SECS {

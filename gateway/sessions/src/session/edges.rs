@@ -53,7 +53,8 @@ impl SidecarSession<'_> {
     async fn send_backend_policies(&mut self) -> Result<(), SidecarSessionError> {
         let Some(entries) = &self.sent_edges.ingress else { return Ok(()) };
         let backends: BTreeSet<_> = backend_services(entries).collect();
-        let (own, catalog) = (self.state.replica.node.cluster(), self.state.replica.catalog());
+        let own = self.state.replica.node.cluster();
+        let catalog = self.state.replica.catalog();
         let at = (catalog.access_revision(), catalog.trust_revision());
         if self.sent_edges.backends_at.replace(at) != Some(at) {
             self.sent_edges.backends.clear();

@@ -123,7 +123,8 @@ async fn a_sidecar_whose_registration_is_refused_gets_egress_policies() {
 async fn a_sidecar_without_policy_support_cannot_serve_a_protected_service() {
     let gateway = start_gateway().await;
     grant(&gateway).await;
-    let (old, workload) = (VersionInfo::current(), workload(&gateway));
+    let old = VersionInfo::current();
+    let workload = workload(&gateway);
     let mut sidecar = of_release(&gateway, old.clone(), workload).await;
     sidecar.send(serving(1)).await;
     assert_eq!(sidecar.registered().await, 1);
@@ -150,8 +151,8 @@ async fn a_sidecar_without_policy_support_cannot_serve_a_protected_service() {
 async fn deny_rules_on_nested_claims_require_a_sidecar_that_supports_them() {
     let gateway = start_gateway().await;
     grant(&gateway).await;
-    let (version, workload) =
-        (VersionInfo { protocol: INNER_CLAIMS - 1, ..own_version() }, workload(&gateway));
+    let version = VersionInfo { protocol: INNER_CLAIMS - 1, ..own_version() };
+    let workload = workload(&gateway);
     let mut sidecar = of_release(&gateway, version.clone(), workload).await;
     sidecar.send(serving(1)).await;
     assert_eq!(sidecar.registered().await, 1);

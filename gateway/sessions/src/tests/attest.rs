@@ -39,7 +39,8 @@ async fn attest(gateway: &Fixture, token: &str, services: &[&str]) -> Result<(),
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_workload_joins_by_a_service_account_token_and_is_audited() {
     let gateway = start_gateway().await;
-    let (kubernetes, now) = (Kubernetes::new("one"), causeway_runtime::clock::unix_now());
+    let kubernetes = Kubernetes::new("one");
+    let now = causeway_runtime::clock::unix_now();
     let token = kubernetes.sign(&claims("shop", "web", "causeway", now));
     assert_eq!(attest(&gateway, &token, &[]).await, Err("no-attestor".to_owned()));
     believe(&gateway, &kubernetes).await;
@@ -85,7 +86,8 @@ async fn a_workload_joins_by_a_service_account_token_and_is_audited() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_first_join_waits_for_the_jwks_fetch() {
     let gateway = start_gateway().await;
-    let (login, kubernetes) = (Login::start(&[]).await, Kubernetes::new("one"));
+    let login = Login::start(&[]).await;
+    let kubernetes = Kubernetes::new("one");
     login.say("200 OK", &kubernetes.jwks().to_string());
     let authority = std::fs::read_to_string(login.ca_file()).unwrap();
     let spec = json!({
@@ -106,7 +108,8 @@ async fn the_first_join_waits_for_the_jwks_fetch() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn removed_attestors_and_tokens_from_before_a_revocation_admit_nobody() {
     let gateway = start_gateway().await;
-    let (kubernetes, now) = (Kubernetes::new("one"), causeway_runtime::clock::unix_now());
+    let kubernetes = Kubernetes::new("one");
+    let now = causeway_runtime::clock::unix_now();
     believe(&gateway, &kubernetes).await;
     let token = kubernetes.sign(&claims("shop", "web", "causeway", now));
     assert_eq!(attest(&gateway, &token, &[]).await, Ok(()));
@@ -162,7 +165,8 @@ async fn oversized_or_unknown_evidence_is_refused_before_verification() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_leader_a_workload_joins_from_the_local_replica() {
     let gateway = start_gateway().await;
-    let (kubernetes, now) = (Kubernetes::new("one"), causeway_runtime::clock::unix_now());
+    let kubernetes = Kubernetes::new("one");
+    let now = causeway_runtime::clock::unix_now();
     believe(&gateway, &kubernetes).await;
     let token = kubernetes.sign(&claims("shop", "web", "causeway", now));
     assert_eq!(attest(&gateway, &token, &["web.shop"]).await, Ok(()));

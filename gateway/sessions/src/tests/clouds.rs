@@ -49,7 +49,8 @@ fn authority(name: &str) -> CertificateParams {
 
 impl Oci {
     pub(crate) fn new() -> Self {
-        let (root, root_key) = (authority("root"), KeyPair::generate().unwrap());
+        let root = authority("root");
+        let root_key = KeyPair::generate().unwrap();
         let key = KeyPair::generate().unwrap();
         let intermediate = authority(INTERMEDIATE)
             .signed_by(&key, &Issuer::from_params(&root, &root_key))

@@ -42,7 +42,8 @@ fn serve(gateway: &Fixture) {
         attached: true,
     };
     let rows: Vec<WorkloadRow> = (0..ENDPOINTS).map(row).collect();
-    let (state, stop) = (gateway.state.clone(), gateway.state.tasks.token());
+    let state = gateway.state.clone();
+    let stop = gateway.state.tasks.token();
     rows.iter().for_each(|row| state.workloads.attach(row.clone()).unwrap());
     gateway.state.tasks.spawn("endpoints", async move {
         while !stop.is_cancelled() {
@@ -98,7 +99,8 @@ async fn each_sidecar_gets_a_different_subset_of_mostly_near_endpoints() {
     sidecars[0].register_at(3, "AD-1").await;
     assert_eq!(near(&sidecars[0].endpoints().await, "AD-1"), 12);
     // Sidecars share the candidates of a large service, which must follow its changes.
-    let (draining, name) = (*told[1].first().unwrap(), "web.shop".parse().unwrap());
+    let draining = *told[1].first().unwrap();
+    let name = "web.shop".parse().unwrap();
     gateway.state.workloads.set_health(draining, &name, Health::Draining);
     assert!(!instances(&sidecars[1].endpoints().await).contains(&draining));
     gateway.stop().await;
@@ -127,7 +129,8 @@ async fn every_endpoint_is_found_by_its_address() {
     let mut sidecar = Sidecar::start(&gateway, Some(workload(&gateway))).await;
     let mut found = BTreeSet::new();
     for n in 0..=ENDPOINTS {
-        let (request, service) = (u32::try_from(n).unwrap() + 1, "web.shop".parse().unwrap());
+        let request = u32::try_from(n).unwrap() + 1;
+        let service = "web.shop".parse().unwrap();
         sidecar.send(FindEndpoint { request, service, ip: ip(n) }).await;
         let told = sidecar.receive(|message| match message {
             ToSidecar::EndpointIs(is) => Some((is.request, Ok(is.endpoint.instance))),
@@ -151,7 +154,8 @@ async fn an_evacuation_overrides_topology_hints_but_not_node_local_services() {
     let gateway = start_gateway().await;
     declare(&gateway, 1, "web.shop").await;
     serve(&gateway);
-    let (mut instances, mut hints) = (Map::new(), Map::new());
+    let mut instances = Map::new();
+    let mut hints = Map::new();
     for (n, zone) in ["AD-1", "AD-2"].into_iter().cycle().take(ENDPOINTS).enumerate() {
         let pod = json!({
             "namespace": "shop", "account": "payments", "node": zone, "addresses": [ip(n)],
@@ -176,7 +180,8 @@ async fn an_evacuation_overrides_topology_hints_but_not_node_local_services() {
         (far.count(), !offer.evacuated.is_empty())
     };
     assert_eq!(view(false), (0, false));
-    let (cluster, zone) = (gateway.state.replica.cluster().name, Some("AD-1".to_owned()));
+    let cluster = gateway.state.replica.cluster().name;
+    let zone = Some("AD-1".to_owned());
     let evacuate = causeway_catalog::Evacuate {
         scope: causeway_model::EvacuationScope { cluster, zone },
         ramp_seconds: 0,

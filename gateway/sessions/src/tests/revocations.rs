@@ -39,7 +39,8 @@ async fn large_revocation_lists_on_many_links_do_not_disconnect_sidecars() {
         let ca =
             causeway_identity::ClusterCa::create(&peer.trust_domain, std::time::SystemTime::now())
                 .unwrap();
-        let (roots, gateways) = (vec![ca.root_der().to_vec()], gateway.state.replica.gateways());
+        let roots = vec![ca.root_der().to_vec()];
+        let gateways = gateway.state.replica.gateways();
         let name = |m: usize| {
             format!(
                 "spiffe://{cluster}.mesh/ns/shop/sa/{m:04}/{}",

@@ -63,7 +63,9 @@ const SNAPSHOT: PresenceMessage = PresenceMessage::Snapshot {
 #[test]
 fn a_forwarder_may_not_send_presence_rows() {
     use GatewayRole::{Forwarder, Gateway};
-    let (incarnation, version, digest) = (Incarnation(1), 0, TableDigest::default());
+    let incarnation = Incarnation(1);
+    let version = 0;
+    let digest = TableDigest::default();
     let deltas = PresenceMessage::Deltas { incarnation, from: 0, to: 1, changes: Vec::new() };
     for rows in [deltas, SNAPSHOT] {
         assert!(
@@ -127,7 +129,8 @@ async fn renewed(client: &Client) -> String {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_gateway_is_served_while_unknown_but_not_after_removal() {
     let fixture = start_gateway().await;
-    let (state, node) = (&fixture.state, NodeId(9));
+    let state = &fixture.state;
+    let node = NodeId(9);
     let gateway = sibling(&fixture, GatewayRole::Gateway, node).await;
     assert_ne!(vote(&gateway).await, "wrong-role");
     assert_eq!(renewed(&gateway).await, "gateway-unknown");
@@ -148,8 +151,8 @@ async fn a_gateway_is_served_while_unknown_but_not_after_removal() {
         .propose("test", Reinstate { subject: RevokedSubject::Identity(id) })
         .await
         .unwrap();
-    let (bundles, domain) =
-        (state.replica.node.bundles(), &state.replica.node.cluster().trust_domain);
+    let bundles = state.replica.node.bundles();
+    let domain = &state.replica.node.cluster().trust_domain;
     let good = async {
         while !bundles.get(domain).unwrap().revoked.is_empty() {
             tokio::time::sleep(std::time::Duration::from_millis(10)).await;
@@ -202,7 +205,8 @@ async fn tell_row(fixture: &Fixture, client: &Client, workload: u64, heard: u64)
         seq: 1,
         attached: true,
     };
-    let (digest, rows) = (TableDigest::default(), vec![Arc::new(row)]);
+    let digest = TableDigest::default();
+    let rows = vec![Arc::new(row)];
     let told = [
         PresenceMessage::Hello { incarnation, version: 1, digest },
         PresenceMessage::Snapshot { incarnation, version: 1, part: 0, last: true, rows },

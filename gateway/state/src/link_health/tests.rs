@@ -64,7 +64,8 @@ impl World {
 
     fn step(&mut self) {
         self.now += STEP;
-        let (now, knows) = (self.now, |_| true);
+        let now = self.now;
+        let knows = |_| true;
         for (_, from, to, said) in self.under_way.extract_if(.., |(at, ..)| *at <= now) {
             let health = self.gateways.get_mut(&to).unwrap();
             match said {
@@ -124,7 +125,8 @@ impl World {
 fn both_ends_measure_a_pair_and_report_the_failed_direction() {
     let mut world = World::new();
     world.run(Duration::from_secs(5));
-    let (a, b) = (id(1, 1), id(2, 2));
+    let a = id(1, 1);
+    let b = id(2, 2);
     for (own, peer) in [(a, b), (b, a)] {
         let pair = world.gateways[&own].pair(world.now, peer.node).unwrap();
         assert!(
@@ -155,7 +157,8 @@ fn a_link_is_one_way_when_no_pair_works_in_both_directions() {
     world.run(Duration::from_secs(5));
     // Each direction works for only some pairs, so gateways learn the full state through their
     // siblings.
-    let (a, b) = ([id(1, 1), id(1, 2)], [id(2, 1), id(2, 2)]);
+    let a = [id(1, 1), id(1, 2)];
+    let b = [id(2, 1), id(2, 2)];
     world.cut.extend([(a[0], b[0]), (b[1], a[1]), (a[0], b[1]), (b[0], a[1])]);
     world.run(Duration::from_secs(4));
     for own in a.into_iter().chain(b) {
@@ -165,10 +168,13 @@ fn a_link_is_one_way_when_no_pair_works_in_both_directions() {
 
 #[test]
 fn a_flapping_peer_causes_at_most_ten_messages_a_second() {
-    let (start, mut health) = (Instant::now(), health(id(1, 1)));
+    let start = Instant::now();
+    let mut health = health(id(1, 1));
     let feed = health.handle_open(start, NodeId(1));
-    let (mut heartbeats, mut told) = (0, 0);
-    let (mut beats, mut reports) = (feed.heartbeats, feed.reports);
+    let mut heartbeats = 0;
+    let mut told = 0;
+    let mut beats = feed.heartbeats;
+    let mut reports = feed.reports;
     for ms in 0..10_000_u64 {
         let now = start + Duration::from_millis(ms);
         let status = u8::try_from(ms % 4).unwrap();
@@ -204,10 +210,12 @@ fn a_flapping_peer_causes_at_most_ten_messages_a_second() {
 
 #[test]
 fn polls_are_timely_and_not_continuous() {
-    let (start, mut health) = (Instant::now(), health(id(1, 1)));
+    let start = Instant::now();
+    let mut health = health(id(1, 1));
     let _pulse = health.handle_open(start, NodeId(1));
     health.handle_closed(start, NodeId(1));
-    let (mut now, mut looks) = (start, 0);
+    let mut now = start;
+    let mut looks = 0;
     while now < start + Duration::from_secs(10) {
         looks += 1;
         health.poll(now, 0);
@@ -222,7 +230,8 @@ fn polls_are_timely_and_not_continuous() {
 
 #[test]
 fn every_connection_of_a_pair_sends_the_same_heartbeats() {
-    let (start, mut health) = (Instant::now(), health(id(1, 1)));
+    let start = Instant::now();
+    let mut health = health(id(1, 1));
     let feeds = [(); 3].map(|()| health.handle_open(start, NodeId(1)));
     health.poll(start, 0);
     let seqs = feeds.each_ref().map(|feed| feed.heartbeats.borrow().unwrap().seq);
@@ -233,7 +242,8 @@ fn every_connection_of_a_pair_sends_the_same_heartbeats() {
 
 #[test]
 fn removed_and_unneeded_gateways_are_forgotten() {
-    let (start, mut health) = (Instant::now(), health(id(1, 1)));
+    let start = Instant::now();
+    let mut health = health(id(1, 1));
     let has = |node: NodeId| node.0 <= 3;
     for node in 1..=4 {
         let _ = health.handle_open(start, NodeId(node));
@@ -257,7 +267,8 @@ fn removed_and_unneeded_gateways_are_forgotten() {
 
 #[test]
 fn the_number_of_monitored_pairs_is_bounded() {
-    let (start, mut health) = (Instant::now(), health(id(1, 1)));
+    let start = Instant::now();
+    let mut health = health(id(1, 1));
     for node in 1..=200 {
         let mut feed = health.handle_open(start, NodeId(node));
         health.handle_heartbeat(

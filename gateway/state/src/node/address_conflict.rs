@@ -122,7 +122,8 @@ mod tests {
             addr: "gw.example.org:7443".parse().unwrap(),
             id: SpiffeId::gateway(&domain.parse().unwrap(), NodeId(7)),
         };
-        let (iad, chosen) = ("iad".parse().unwrap(), "mesh.example.org".parse().unwrap());
+        let iad = "iad".parse().unwrap();
+        let chosen = "mesh.example.org".parse().unwrap();
         assert!(at("iad-0123456789ab.mesh").belongs_to(&iad, None));
         assert!(at("mesh.example.org").belongs_to(&iad, Some(&chosen)));
         for other in

@@ -86,8 +86,8 @@ impl CaFiles {
             String::from_utf8(bytes).map_err(|_| CaFileError::Binary(path.clone()))
         };
         let texts = [read(&self.certificate)?, read(&self.root)?, read(&self.key)?];
-        let (hashes, now) =
-            (texts.each_ref().map(|text| fingerprint(text.as_bytes())), SystemTime::now());
+        let hashes = texts.each_ref().map(|text| fingerprint(text.as_bytes()));
+        let now = SystemTime::now();
         let known = self.loaded.lock().clone();
         if let Some((_, ca)) = known.filter(|(of, ca)| *of == hashes && now < ca.expires()) {
             return Ok(ca);

@@ -266,12 +266,14 @@ mod tests {
     #[test]
     fn only_the_data_directory_itself_may_be_a_symbolic_link() {
         let folder = tempfile::tempdir().unwrap();
-        let (data, linked) = (folder.path().join("data"), folder.path().join("linked"));
+        let data = folder.path().join("data");
+        let linked = folder.path().join("linked");
         std::fs::create_dir(&data).unwrap();
         std::os::unix::fs::symlink(&data, &linked).unwrap();
         drop(GatewayDataDir::open(&linked).unwrap());
         for name in OWNED_ENTRIES {
-            let (link, target) = (linked.join(name), folder.path().join(name));
+            let link = linked.join(name);
+            let target = folder.path().join(name);
             std::os::unix::fs::symlink(&target, &link).unwrap();
             let said = GatewayDataDir::open(&linked).err().unwrap().to_string();
             assert!(said.contains(link.to_str().unwrap()) && said.contains("remove it"), "{said}");

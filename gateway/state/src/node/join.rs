@@ -148,7 +148,8 @@ async fn request_join(
         .open_bi()
         .await
         .map_err(|error| JoinAttemptError::Transient(close_reason_text(&error)))?;
-    let (mut writer, mut reader) = (FrameWriter::new(send), FrameReader::new(receive));
+    let mut writer = FrameWriter::new(send);
+    let mut reader = FrameReader::new(receive);
     writer
         .send(&PeerMessage::from(request))
         .await

@@ -44,7 +44,8 @@ impl SealKeyStore {
 
     /// Stores a key durably. Blocks.
     pub(crate) fn add(&self, key: SealKey) -> Result<(), DiskError> {
-        let (_writing, mut keys) = (self.writing.lock(), self.known());
+        let _writing = self.writing.lock();
+        let mut keys = self.known();
         keys.retain(|other| *other != key);
         keys.insert(0, key);
         keys.truncate(MAX_KEYS);

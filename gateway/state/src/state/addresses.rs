@@ -105,7 +105,8 @@ impl ObservedAddrs {
 
     /// The cluster's gateways, each with its responding address added if it does not advertise it.
     pub fn reachable_gateways(&self) -> Vec<GatewayFacts> {
-        let (mut gateways, responding) = (self.replica.gateways(), self.responding.lock());
+        let mut gateways = self.replica.gateways();
+        let responding = self.responding.lock();
         for gateway in &mut gateways {
             let responding =
                 responding.0.get(&(None, gateway.node)).map(|&addr| HostPort::from(addr));

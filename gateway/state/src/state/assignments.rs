@@ -106,7 +106,8 @@ mod tests {
 
     #[test]
     fn assignments_of_an_unresponsive_controller_expire() {
-        let (mut assignments, now) = (AssignmentTable::default(), Instant::now());
+        let mut assignments = AssignmentTable::default();
+        let now = Instant::now();
         assert!(
             !assignments.update(now, 1, std::iter::once(one("a", "web.shop"))),
             "the rest is not known"

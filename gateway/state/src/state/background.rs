@@ -43,7 +43,8 @@ pub fn spawn_tasks(state: &GatewayState, peers: &ClusterPeers) {
         links.expire_imports(Instant::now());
     });
     tasks.spawn_critical("gateway addresses", addresses.follow_probes(tasks.token()));
-    let (statistics, stop) = (state.telemetry.clone(), tasks.token());
+    let statistics = state.telemetry.clone();
+    let stop = tasks.token();
     tasks.spawn_critical("statistics", async move {
         stop.run_until_cancelled(statistics.add_backlog()).await;
     });
@@ -93,7 +94,9 @@ async fn run_presence(
 async fn follow_catalog(state: GatewayState) {
     let mut watch = state.replica.registry.watch();
     let stop = state.tasks.token();
-    let (mut seen, mut trusted, mut revoked) = (Revision(0), None, SeenRevocations::default());
+    let mut seen = Revision(0);
+    let mut trusted = None;
+    let mut revoked = SeenRevocations::default();
     let mut at_startup = true;
     loop {
         let catalog = watch.borrow_and_update().clone();

@@ -256,7 +256,8 @@ mod tests {
 
     #[test]
     fn the_limit_per_workload_is_named_in_the_refusal() {
-        let (identity, workload) = (id(1), WorkloadId(7));
+        let identity = id(1);
+        let workload = WorkloadId(7);
         assert_eq!(check_workload(&identity, workload, MAX_PER_WORKLOAD - 1), Ok(()));
         let text = check_workload(&identity, workload, MAX_PER_WORKLOAD).unwrap_err().to_string();
         for part in ["workload 0000000000000007", "sa/a1", "has 8 control", "the limit is 8"] {

@@ -99,8 +99,10 @@ mod tests {
 
     #[test]
     fn the_gateway_with_the_newest_revision_wins() {
-        let (mut known, phx) = (DescriptionStore::default(), ClusterId::new(2).unwrap());
-        let (a, b) = (NodeId(1), NodeId(2));
+        let mut known = DescriptionStore::default();
+        let phx = ClusterId::new(2).unwrap();
+        let a = NodeId(1);
+        let b = NodeId(2);
         let texts = |known: &DescriptionStore| -> String {
             known
                 .for_cluster(phx)
@@ -136,7 +138,8 @@ mod tests {
 
     #[test]
     fn stored_descriptions_are_bounded() {
-        let (mut known, phx) = (DescriptionStore::default(), ClusterId::new(2).unwrap());
+        let mut known = DescriptionStore::default();
+        let phx = ClusterId::new(2).unwrap();
         let long = "x".repeat(MAX_DESCRIPTION);
         let names: Vec<String> =
             (0..=MAX_BYTES / MAX_DESCRIPTION).map(|n| format!("s{n}.shop")).collect();

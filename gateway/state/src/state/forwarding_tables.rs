@@ -46,9 +46,11 @@ pub(super) struct ForwardingTableWriter {
 impl ForwardingTableWriter {
     /// Keeps the tables in sync with the catalog.
     pub(super) async fn run(self, tasks: Tasks) {
-        let (stop, work) = (tasks.token(), &self.addresses.tables_work);
+        let stop = tasks.token();
+        let work = &self.addresses.tables_work;
         let resolver = GatewayNameCache::new(tasks, work.clone());
-        let (mut published, mut exports) = (None, PublishedExports::default());
+        let mut published = None;
+        let mut exports = PublishedExports::default();
         loop {
             let catalog = self.replica.catalog();
             let known = (catalog.revision(), self.gateway_routes(&catalog, &resolver));
@@ -87,7 +89,8 @@ impl ForwardingTableWriter {
         catalog: &Catalog,
         resolver: &GatewayNameCache,
     ) -> (LinkRouteMap, SiblingAddrs) {
-        let (mut links, mut siblings) = (LinkRouteMap::default(), SiblingAddrs::default());
+        let mut links = LinkRouteMap::default();
+        let mut siblings = SiblingAddrs::default();
         let paths = self
             .forwarder
             .paths()

@@ -172,7 +172,8 @@ impl LinkTable {
 
     /// Adds, updates and removes clusters to match `catalog`.
     pub(super) fn sync(&self, catalog: &Catalog, at_startup: bool) {
-        let (mut peers, mut changed) = (self.peers.lock(), Vec::new());
+        let mut peers = self.peers.lock();
+        let mut changed = Vec::new();
         for (_, peer) in peers.extract_if(.., |id, _| catalog.link_by_id(*id).is_none()) {
             changed.extend(peer.imports.retained(None).map(|import| import.name()));
         }

@@ -96,7 +96,8 @@ mod tests {
 
     #[test]
     fn only_workloads_that_did_not_deregister_are_lost() {
-        let (mut lost, start) = (LostWorkloads::default(), Instant::now());
+        let mut lost = LostWorkloads::default();
+        let start = Instant::now();
         let at = |seconds: u64| start + Duration::from_secs(seconds);
         (1..=5).for_each(|workload| lost.open(WorkloadId(workload), &id()));
         // Killed: its probes stop before its connection times out.
@@ -124,7 +125,8 @@ mod tests {
 
     #[test]
     fn lost_workloads_are_bounded() {
-        let (mut lost, now) = (LostWorkloads::default(), Instant::now());
+        let mut lost = LostWorkloads::default();
+        let now = Instant::now();
         for workload in 0..20_000 {
             lost.open(WorkloadId(workload), &id());
             if workload % 2 == 1 {

@@ -119,7 +119,8 @@ mod tests {
     #[test]
     fn every_session_adds_to_its_protocol() {
         let metrics = SessionMetrics::default();
-        let (mut first, mut second) = (metrics.meter("ctl"), metrics.meter("ctl"));
+        let mut first = metrics.meter("ctl");
+        let mut second = metrics.meter("ctl");
         first.skipped(3);
         first.skipped(3);
         first.skipped(5);

@@ -21,7 +21,8 @@ pub(super) fn offered_ports(presence: &PresenceTracker, service: &ServiceRecord)
 /// The `declared` ports that are usable given what each endpoint serves. All of them if there are
 /// no endpoints.
 fn select<'a>(declared: &PortSet, served: impl Iterator<Item = &'a PortSet>) -> PortSet {
-    let (mut count, mut others) = (0, Vec::new());
+    let mut count = 0;
+    let mut others = Vec::new();
     for ports in served {
         count += 1;
         if ports != declared {
@@ -55,7 +56,8 @@ mod tests {
 
     #[test]
     fn a_port_is_offered_only_if_every_client_can_reach_it() {
-        let (old, new) = ("80/http", "80/http 9090/grpc");
+        let old = "80/http";
+        let new = "80/http 9090/grpc";
         for (declared, served, offered_ports) in [
             (new, vec![], new),
             (new, vec![new; 5], new),

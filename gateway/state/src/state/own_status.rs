@@ -127,8 +127,8 @@ mod tests {
 
     #[test]
     fn an_unwritable_disk_blocks_readiness_with_its_cause() {
-        let (fine, works) =
-            (ReadinessInputs { tables: false, stopping: false }, DiskStatus::default());
+        let fine = ReadinessInputs { tables: false, stopping: false };
+        let works = DiskStatus::default();
         assert!(fine.blockers(&works, None).is_empty());
         let cause = "cannot write into /data: No space left on device";
         let full =

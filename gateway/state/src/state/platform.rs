@@ -82,7 +82,8 @@ impl PlatformMirror {
         all: Option<InventoryUpdate>,
     ) {
         self.table.lock().assignments.replace(Instant::now(), revision, assigned.into_iter());
-        let (live, mut table) = (self.workloads.read(), self.table.lock());
+        let live = self.workloads.read();
+        let mut table = self.table.lock();
         // freed first, so that the new indexes reuse its memory
         table.platform = None;
         table.version += 1;
@@ -202,7 +203,8 @@ impl PlatformMirror {
         presence: &PresenceTracker,
         assignments: &AssignmentTable,
     ) -> impl Fn(&ServiceName) -> MeshOffers {
-        let (catalog, peers) = (self.replica.catalog(), self.links.read());
+        let catalog = self.replica.catalog();
+        let peers = self.links.read();
         move |name| {
             let (healthy, total) = presence.counts(name);
             let mut imports = peers.values().filter_map(|peer| peer.imports.by_name(name));

@@ -87,7 +87,8 @@ impl ClusterReplica {
         &self,
         catalog: &'a Catalog,
     ) -> Result<(&'a ClusterState, SealKeyRing), NodeError> {
-        let (facts, known) = (self.node.cluster(), self.node.seal_store().known());
+        let facts = self.node.cluster();
+        let known = self.node.seal_store().known();
         let cluster =
             catalog.cluster().ok_or_else(|| NodeError::seal(facts, &REGISTRY_NOT_RECEIVED))?;
         match SealKeyRing::open(&facts.trust_domain, &cluster.ca, &known) {
@@ -102,7 +103,8 @@ impl ClusterReplica {
 
     /// The cluster's certificate authority, if this gateway can sign.
     pub fn ca(&self) -> Result<ClusterCa, NodeError> {
-        let (catalog, now) = (self.catalog(), SystemTime::now());
+        let catalog = self.catalog();
+        let now = SystemTime::now();
         let (cluster, ring) = self.open_seal(&catalog)?;
         let mut unsealed = self.unsealed.lock();
         let is_current = |cached: &&(Revision, ClusterCa)| {
@@ -145,7 +147,8 @@ impl ClusterReplica {
 
     /// The name of this or a linked cluster, or else its id.
     pub fn cluster_name(&self, id: ClusterId) -> String {
-        let (catalog, own) = (self.catalog(), self.node.cluster());
+        let catalog = self.catalog();
+        let own = self.node.cluster();
         let known = catalog.link_by_id(id).map(|link| &link.peer).or((id == own.id).then_some(own));
         known.map_or_else(|| id.to_string(), |cluster| cluster.name.to_string())
     }
@@ -209,7 +212,8 @@ impl ClusterReplica {
 
     /// The trust domains for sidecars: of this cluster, and the linked ones that do not refuse it.
     pub fn trusted_domains(&self, catalog: &Catalog) -> TrustedDomains {
-        let (mut cached, revision) = (self.trusted.lock(), catalog.trust_revision());
+        let mut cached = self.trusted.lock();
+        let revision = catalog.trust_revision();
         if let Some((_, domains)) = cached.as_ref().filter(|(at, _)| *at == revision) {
             return domains.clone();
         }

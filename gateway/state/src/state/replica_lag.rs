@@ -44,7 +44,8 @@ mod tests {
 
     #[test]
     fn a_replica_that_keeps_up_has_little_lag_under_constant_writes() {
-        let (mut behind, start) = (LagTracker::default(), Instant::now());
+        let mut behind = LagTracker::default();
+        let start = Instant::now();
         let mut longest = Duration::ZERO;
         for step in 0..1000u64 {
             let now = start + Duration::from_millis(250 * step);
@@ -57,7 +58,8 @@ mod tests {
 
     #[test]
     fn a_stalled_replica_is_behind() {
-        let (mut behind, start) = (LagTracker::default(), Instant::now());
+        let mut behind = LagTracker::default();
+        let start = Instant::now();
         for step in 0..=40u64 {
             behind.observe(
                 start + Duration::from_millis(250 * step),

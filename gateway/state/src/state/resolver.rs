@@ -177,7 +177,8 @@ mod tests {
 
     #[test]
     fn the_name_of_an_unresponsive_gateway_is_resolved_with_backoff() {
-        let (start, mut cached) = (Instant::now(), CachedGatewayName::default());
+        let start = Instant::now();
+        let mut cached = CachedGatewayName::default();
         let mut asked = |reachability: GatewayReachability, from: u64, to: u64| {
             let times = (from..to).step_by(50);
             let due = |at: &u64| cached.take_due(start + Duration::from_millis(*at), reachability);

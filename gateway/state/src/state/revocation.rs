@@ -76,8 +76,8 @@ mod tests {
             subjects: subjects.iter().cloned().collect(),
             ends_at: 9_000,
         };
-        let (by_name, key) =
-            (RevokedSubject::Identity(identity.clone()), |n| RevokedSubject::Key([n; 32]));
+        let by_name = RevokedSubject::Identity(identity.clone());
+        let key = |n| RevokedSubject::Key([n; 32]);
         // The workload's control connection goes to another gateway, but it sends probes to this
         // one.
         let detached = |workload: u64, keys: [u8; 2]| {

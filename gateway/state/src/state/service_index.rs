@@ -176,7 +176,8 @@ impl ServiceIndex {
 
     /// Logs that the offers or endpoints of `names` changed, for watches of the admin API.
     pub(super) fn record(&self, names: &[ServiceName]) {
-        let (now, mut changes) = (Instant::now(), self.log.lock());
+        let now = Instant::now();
+        let mut changes = self.log.lock();
         for name in names {
             changes.recent.record(now, name);
             changes.record(name.clone());

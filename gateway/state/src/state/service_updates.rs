@@ -199,7 +199,8 @@ mod tests {
                 events.iter().cloned().map(|event| (Revision(1), event)).collect(),
             ))
         };
-        let (web, pay) = ("web.shop".parse().unwrap(), "pay.shop".parse().unwrap());
+        let web = "web.shop".parse().unwrap();
+        let pay = "pay.shop".parse().unwrap();
         let changed =
             |name: &causeway_model::ServiceName| CatalogEvent::ServiceChanged(name.clone());
         assert_eq!(deltas(&[]), []);

@@ -71,7 +71,8 @@ impl ServiceViews {
     /// Up to `limit` local or imported service names in order, starting at `from`. Locks the
     /// links, so keep `limit` small.
     pub fn names(&self, from: Bound<&ServiceName>, limit: usize) -> Vec<ServiceName> {
-        let (catalog, links) = (self.replica.catalog(), self.links.read());
+        let catalog = self.replica.catalog();
+        let links = self.links.read();
         let peers: Vec<&PeerImports> = links.values().map(|peer| &peer.imports).collect();
         names_from(&catalog, &peers, from, limit)
     }
@@ -102,7 +103,8 @@ impl ServiceViews {
     ) -> (MergedOffers, Option<BalancingRules>) {
         let catalog = self.replica.catalog();
         let keys = self.replica.cid_keys(&catalog);
-        let (workloads, platform) = (self.workloads.read(), self.platform.read());
+        let workloads = self.workloads.read();
+        let platform = self.platform.read();
         let sources = OfferSources { presence: &workloads.presence, peers: &self.links.read() };
         let mut rules = PlatformRules::new(&platform, name, requester.instance);
         let mut merged = self.merged(&catalog, &sources, &keys, name, requester, rules.as_mut());
@@ -215,7 +217,8 @@ impl ServiceViews {
         locality: &Locality,
         rules: Option<&mut PlatformRules<'_>>,
     ) -> Arc<ServiceCandidates> {
-        let (name, platform) = (&service.name, rules.as_deref());
+        let name = &service.name;
+        let platform = rules.as_deref();
         let is_shared = presence.counts(name).1 > MAX_ENDPOINTS
             && !platform.is_some_and(PlatformRules::is_client_specific);
         let ignores_zones = platform.is_some_and(|rules| rules.balancing.ignores_zones);
@@ -294,7 +297,8 @@ impl ServiceViews {
             .bytes()
             .fold(0, |hash, byte| causeway_wire::cid::mix(hash ^ u64::from(byte)));
         // The peer's sidecars may be in any zone, so distance is ignored.
-        let (workloads, platform) = (self.workloads.read(), self.platform.read());
+        let workloads = self.workloads.read();
+        let platform = self.platform.read();
         let mut candidates = local_endpoints(&workloads.presence, &export.service, |_| 0);
         if let Some(mut rules) = PlatformRules::new(&platform, &export.service, None) {
             candidates = rules.restrict_local(candidates);
@@ -489,7 +493,8 @@ fn subset<T: Copy>(mut all: Vec<(EndpointAttributes, T)>, seed: u64, limit: usiz
     let mut farther = count_healthy(open);
     let mut kept: Vec<T> = Vec::with_capacity(limit);
     for tier in open.chunk_by(|(one, _), (next, _)| one.distance == next.distance) {
-        let (count, left) = (tier.len(), limit - kept.len());
+        let count = tier.len();
+        let left = limit - kept.len();
         let healthy = count_healthy(tier);
         farther -= healthy;
         let slots = count.min(left - farther.min(spillover_slots(count, healthy, left)));

@@ -72,14 +72,16 @@ impl SiblingGateways {
 
     /// Whether the live ones and their sidecars have applied the trust bundles of `revision`.
     pub(super) fn is_trust_applied(&self, now: Instant, revision: Revision) -> bool {
-        let (members, own) = (self.members.lock(), self.replica.node.id());
+        let members = self.members.lock();
+        let own = self.replica.node.id();
         let others = members.iter().copied().filter(|node| *node != own).collect();
         self.read().is_trust_applied(now, revision, &others)
     }
 
     /// Records the name that `node` reported, and forgets those of removed gateways.
     pub fn set_gateway_name(&self, node: NodeId, name: GatewayName) {
-        let (catalog, mut names) = (self.replica.catalog(), self.names.lock());
+        let catalog = self.replica.catalog();
+        let mut names = self.names.lock();
         names.retain(|node, _| catalog.gateway(*node).is_some());
         names.insert(node, name);
     }

@@ -114,7 +114,8 @@ mod tests {
 
     #[test]
     fn a_sidecar_is_lost_until_it_returns_or_is_replaced() {
-        let (mut all, start) = (SidecarStatuses::default(), Instant::now());
+        let mut all = SidecarStatuses::default();
+        let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         let report = |all: &mut SidecarStatuses, seconds, id| {
             let identity = "spiffe://iad.mesh/ns/shop/sa/pay".parse().unwrap();

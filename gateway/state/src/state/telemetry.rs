@@ -140,13 +140,16 @@ impl TelemetryState {
 
     /// The traffic of each edge in the last `seconds`.
     pub fn edges(&self, seconds: u32) -> Arc<EdgeSums> {
-        let (mut cached, now) = (self.sums.lock(), self.now());
+        let mut cached = self.sums.lock();
+        let now = self.now();
         let key = (seconds, now / FINE_STEP);
         if let Some((_, sums)) = cached.iter().find(|(known, _)| *known == key) {
             return Arc::clone(sums);
         }
         let mut store = self.store();
-        let (span, mut edges, mut after) = (store.span(seconds, now), Vec::new(), None);
+        let span = store.span(seconds, now);
+        let mut edges = Vec::new();
+        let mut after = None;
         while let Some(last) = store.sum_edges(&span, after.as_ref(), EDGES_PER_LOCK, &mut edges) {
             after = Some(last);
             MutexGuard::bump(&mut store);
@@ -196,7 +199,8 @@ impl TelemetryState {
 
     /// Records the report of an attached sidecar. Its status and events never wait for a backlog.
     pub fn handle_report(&self, mut received: AttributedReport) {
-        let (workload, rows) = (received.workload, std::mem::take(&mut received.report.rows));
+        let workload = received.workload;
+        let rows = std::mem::take(&mut received.report.rows);
         if !rows.is_empty() {
             let report = TrafficReport { rows, ..TrafficReport::default() };
             let rows = AttributedReport { workload, identity: received.identity.clone(), report };
@@ -244,7 +248,8 @@ impl TelemetryState {
     /// A sidecar may only speak as the server of services that it may serve, and as a client only
     /// for itself.
     fn accept_report(&self, mut received: AttributedReport) {
-        let (catalog, identity) = (self.replica.catalog(), &received.identity);
+        let catalog = self.replica.catalog();
+        let identity = &received.identity;
         let serves = |service: &ServiceName| catalog.may_serve(identity, service).is_ok();
         received.report.rows.retain(|row| self.may_report(&catalog, identity, &row.key));
         received.report.events.retain(|event| match event.side {
@@ -256,7 +261,8 @@ impl TelemetryState {
     }
 
     fn accept_details(&self, mut received: AttributedReport<TrafficDetails>) {
-        let (catalog, identity) = (self.replica.catalog(), &received.identity);
+        let catalog = self.replica.catalog();
+        let identity = &received.identity;
         received.report.peers.retain(|row| self.may_report(&catalog, identity, &row.key));
         received.report.groups.retain(|row| {
             row.side == ObservedBy::Client || catalog.may_serve(identity, &row.service).is_ok()
@@ -327,7 +333,8 @@ impl TelemetryState {
         }
         let mut skipped = report.events_skipped;
         for event in report.events {
-            let (position, skipped) = (self.now_micros(), std::mem::take(&mut skipped));
+            let position = self.now_micros();
+            let skipped = std::mem::take(&mut skipped);
             let identity = identity.clone();
             self.events().push(LoggedEvent { position, workload, identity, event, skipped });
         }
@@ -352,7 +359,8 @@ mod tests {
     #[tokio::test]
     async fn a_sidecar_cannot_report_for_other_workloads_or_unknown_clusters() {
         let fixture = Fixture::start().await;
-        let (state, own) = (&fixture.state, fixture.state.replica.cluster());
+        let state = &fixture.state;
+        let own = fixture.state.replica.cluster();
         let identity = |name| format!("spiffe://{}/ns/shop/sa/{name}", own.trust_domain).parse();
         let row = |side, service: &str, cluster| TrafficRow {
             key: TrafficKey {
@@ -369,8 +377,8 @@ mod tests {
             row(ObservedBy::Client, "far.shop", ClusterId::new(own.id.get() % 100 + 1).unwrap()),
             row(ObservedBy::Client, "pay.shop", own.id),
         ];
-        let (identity, report) =
-            (identity("web").unwrap(), TrafficReport { rows, ..TrafficReport::default() });
+        let identity = identity("web").unwrap();
+        let report = TrafficReport { rows, ..TrafficReport::default() };
         state.telemetry.accept_report(AttributedReport {
             workload: WorkloadId(1),
             identity,

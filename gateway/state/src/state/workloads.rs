@@ -46,7 +46,8 @@ pub struct WorkloadTable {
 
 impl WorkloadTable {
     fn new(node: &LocalNode) -> Self {
-        let (incarnation, config) = (Incarnation(node.incarnation()), PresenceConfig::default());
+        let incarnation = Incarnation(node.incarnation());
+        let config = PresenceConfig::default();
         Self {
             presence: PresenceTracker::new(node.id(), incarnation, config, Instant::now()),
             attached: BTreeMap::new(),
@@ -334,7 +335,8 @@ impl AttachmentGuard {
 
 impl Drop for AttachmentGuard {
     fn drop(&mut self) {
-        let (now, revoked) = (Instant::now(), self.is_revoked());
+        let now = Instant::now();
+        let revoked = self.is_revoked();
         let mut table = self.workloads.table.lock();
         let Some(count) = table.attached.get_mut(&self.workload) else { return };
         *count -= 1;

@@ -95,11 +95,13 @@ impl Fixture {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        let (state, stop) = (self.state.clone(), self.state.tasks.token());
+        let state = self.state.clone();
+        let stop = self.state.tasks.token();
         self.state.tasks.spawn("test server", async move {
             while let Some(Some(incoming)) = stop.run_until_cancelled(state.endpoint.accept()).await
             {
-                let (state, tasks) = (state.clone(), state.tasks.clone());
+                let tasks = state.tasks.clone();
+                let state = state.clone();
                 tasks.spawn("test connection", async move {
                     let Ok(connection) = incoming.await else { return };
                     let serving =

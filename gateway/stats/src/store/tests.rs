@@ -41,7 +41,8 @@ fn requests(store: &TrafficStore, seconds: u32, now: u64) -> Vec<u64> {
 
 #[test]
 fn a_call_that_both_sides_report_counts_once_in_either_order() {
-    let (client, server) = (("web", client_row("pay.shop", 5)), ("pay", server_row("web", 1, 6)));
+    let client = ("web", client_row("pay.shop", 5));
+    let server = ("pay", server_row("web", 1, 6));
     for order in [[&client, &server], [&server, &client]] {
         let mut store = TrafficStore::new(cluster(1), START);
         order.iter().for_each(|(account, row)| add(&mut store, START, account, row));
@@ -129,7 +130,8 @@ fn over_the_memory_limit_the_oldest_minutes_go_first() {
 
 #[test]
 fn waiting_requests_are_added_over_reporters_but_not_over_time() {
-    let (mut store, identity) = (TrafficStore::new(cluster(1), START), identity("web"));
+    let mut store = TrafficStore::new(cluster(1), START);
+    let identity = identity("web");
     let waiting = WaitingRequests { count: 3, overdue: 1, oldest_ms: 7000 };
     let peer = PeerRow { key: client_row("pay.shop", 0).key, waiting, host: String::new() };
     let details = TrafficDetails { peers: vec![peer], groups: Vec::new() };
@@ -143,10 +145,15 @@ fn waiting_requests_are_added_over_reporters_but_not_over_time() {
 
 #[test]
 fn paths_beyond_the_limit_count_as_other() {
-    let (mut store, row) = (TrafficStore::new(cluster(1), START), client_row("pay.shop", 1));
-    let (side, service, by) = (row.key.side, row.key.service, GroupedBy::Path);
+    let mut store = TrafficStore::new(cluster(1), START);
+    let row = client_row("pay.shop", 1);
+    let side = row.key.side;
+    let service = row.key.service;
+    let by = GroupedBy::Path;
     for number in 0..MAX_GROUPS_PER_SERVICE + 7 {
-        let (service, name, counts) = (service.clone(), number.to_string(), row.counts.clone());
+        let service = service.clone();
+        let name = number.to_string();
+        let counts = row.counts.clone();
         store.add_group(START, &identity("web"), &GroupRow { side, service, by, name, counts });
     }
     let groups = store.groups(&service, by, &store.span(60, START + 2));
@@ -156,13 +163,15 @@ fn paths_beyond_the_limit_count_as_other() {
 
 #[test]
 fn many_paths_do_not_shorten_the_history_of_services() {
-    let (mut store, row) = (TrafficStore::new(cluster(1), START), client_row("pay.shop", 1));
+    let mut store = TrafficStore::new(cluster(1), START);
+    let row = client_row("pay.shop", 1);
     store.limits.bytes = 25_000;
     for now in (START..=START + 1800).step_by(60) {
         add(&mut store, now, "web", &row);
         for number in 0..MAX_GROUPS_PER_SERVICE {
             let TrafficRow { key, counts } = row.clone();
-            let (by, name) = (GroupedBy::Path, format!("/{number}"));
+            let by = GroupedBy::Path;
+            let name = format!("/{number}");
             let group = GroupRow { side: key.side, service: key.service, by, name, counts };
             store.add_group(now, &identity("web"), &group);
         }
@@ -180,7 +189,9 @@ fn ten_thousand_services_with_three_callers_each_have_room_and_their_own_history
     for caller in ["api", "mid", "web"] {
         rows.iter().for_each(|row| add(&mut store, START, caller, row));
     }
-    let (span, mut sums, mut after) = (store.span(60, START + 2), Vec::new(), None);
+    let span = store.span(60, START + 2);
+    let mut sums = Vec::new();
+    let mut after = None;
     while let Some(last) = store.sum_edges(&span, after.as_ref(), 700, &mut sums) {
         after = Some(last);
     }

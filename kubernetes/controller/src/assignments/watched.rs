@@ -134,7 +134,8 @@ impl WatchedObject for PodObject {
             return cache.inventory.instances.set(self.key().to_string(), self.instance());
         }
         cache.pods.set_sidecar(&self.metadata);
-        let (uid, instance) = (self.key(), self.instance());
+        let uid = self.key();
+        let instance = self.instance();
         cache.pods.set_instance(&uid, instance.as_ref());
         cache.pods.set_ready_by_kubelet(&uid, self.is_ready_by_kubelet());
         cache.inventory.instances.set(uid.to_string(), instance);

@@ -221,7 +221,8 @@ pub(crate) async fn serve(
     }
     let imports = watcher(Api::<DynamicObject>::all_with(client.clone(), &kind), watch_config());
     let slices = watcher(Api::<EndpointSlice>::all(client), watch_config().labels(SOURCE_CLUSTER));
-    let (imports, slices) = (pin!(imports.default_backoff()), pin!(slices.default_backoff()));
+    let imports = pin!(imports.default_backoff());
+    let slices = pin!(slices.default_backoff());
     tokio::select! {
         () = watch_loop(imports, slices, &zone) => {}
         () = tasks.cancelled() => {}
@@ -235,7 +236,8 @@ async fn watch_loop(
     zone: &ClusterSetZone,
 ) {
     let mut cache = ImportObjects::default();
-    let (mut import_list, mut slice_list) = (ListTracker::default(), ListTracker::default());
+    let mut import_list = ListTracker::default();
+    let mut slice_list = ListTracker::default();
     let mut is_changed = false;
     loop {
         // Batch changes that arrive together.

@@ -24,7 +24,8 @@ pub(crate) async fn run(
     token_file: PathBuf,
 ) {
     let join_file = seal_key::file_beside(&context).with_file_name(JOIN_TOKEN_FILE);
-    let (secrets, mut delay) = (SecretStore::new(&client, &install), FIRST_DELAY);
+    let secrets = SecretStore::new(&client, &install);
+    let mut delay = FIRST_DELAY;
     loop {
         tokio::time::sleep(delay).await;
         if context.exists() || !join_file.exists() {

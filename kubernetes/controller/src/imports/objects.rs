@@ -350,7 +350,8 @@ mod tests {
 
     #[test]
     fn an_endpoint_slice_records_the_proxy_ports() {
-        let (import, mut ports) = (import(), ProxyPorts::default());
+        let import = import();
+        let mut ports = ProxyPorts::default();
         let proxies = ["10.0.0.7".parse().unwrap()];
         let slices = import.endpoint_slices(
             "orders-clusterset",

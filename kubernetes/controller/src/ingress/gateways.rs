@@ -37,8 +37,8 @@ impl<'a> PlannedGateway<'a> {
         object: &'a GatewayObject,
     ) -> Self {
         let listener = |spec| PlannedListener::new(objects, &key.namespace, &object.spec, spec);
-        let (listeners, workload) =
-            (object.spec.listeners.iter().map(listener).collect(), workload_key(key));
+        let listeners = object.spec.listeners.iter().map(listener).collect();
+        let workload = workload_key(key);
         Self { object, ingress: workload.service_name().into(), workload, listeners }
     }
 
@@ -78,7 +78,8 @@ impl<'a> PlannedGateway<'a> {
         if found.is_empty() {
             return Err(("NoMatchingParent", "no listener has this sectionName and port".into()));
         }
-        let (kind, namespace) = (input.kind.kind, &input.key.namespace);
+        let kind = input.kind.kind;
+        let namespace = &input.key.namespace;
         found.retain(|listener| {
             listener.kinds.contains(&kind)
                 && listener.allows(input.objects, &self.workload.namespace, namespace)
@@ -143,7 +144,8 @@ impl<'a> PlannedGateway<'a> {
 
     /// Why clients cannot reach it yet.
     fn pending(&self, objects: &IngressObjects) -> Option<UnmetReason> {
-        let (name, service) = (&self.workload.name, objects.services.get(&self.workload));
+        let name = &self.workload.name;
+        let service = objects.services.get(&self.workload);
         let missing_port = service.and_then(|service| self.missing_port(service));
         Some(match objects.deployments.get(&self.workload) {
             _ if self.rejection().is_some() => ("Invalid", "the Gateway is not accepted".into()),
@@ -174,9 +176,11 @@ impl<'a> PlannedGateway<'a> {
         excess: Option<usize>,
         now: &str,
     ) -> KubeGatewayStatus {
-        let (before, generation) = (&self.object.status, self.object.metadata.generation);
+        let before = &self.object.status;
+        let generation = self.object.metadata.generation;
         let too_large = |size: usize| {
-            let (size, limit) = (size.div_ceil(1 << 20), MAX_TOTAL_BYTES >> 20);
+            let size = size.div_ceil(1 << 20);
+            let limit = MAX_TOTAL_BYTES >> 20;
             let message = format!(
                 "all Gateways together have {size} MiB of configuration, and the limit is {limit} \
                  MiB: no change takes effect until routes or listeners are deleted"

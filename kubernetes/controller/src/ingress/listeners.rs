@@ -177,7 +177,8 @@ fn validate(
     gateway: &KubeGatewaySpec,
     spec: &KubeListener,
 ) -> Result<ListenerEntry, UnmetReason> {
-    let (own, port) = (protocol(spec)?, spec.port);
+    let own = protocol(spec)?;
+    let port = spec.port;
     if own == IngressProtocol::Passthrough && objects.undefined.contains("TLSRoute") {
         let message =
             "the cluster has no TLSRoute v1: install the CRDs of Gateway API 1.5 or later";
@@ -217,7 +218,8 @@ fn secret(
     own: &str,
     to: &KubeReference,
 ) -> Result<Result<Arc<str>, String>, UnmetReason> {
-    let (KubeReference { group, kind, name, .. }, key) = (to, to.key(own));
+    let KubeReference { group, kind, name, .. } = to;
+    let key = to.key(own);
     let namespace = &*key.namespace;
     let what = format!("{kind} {namespace}/{name}");
     if objects.grants.allow(&GATEWAY, own, &GrantTarget { group, kind, namespace, name })

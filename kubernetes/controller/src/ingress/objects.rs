@@ -144,7 +144,8 @@ impl RouteObject {
             (parent.group == GATEWAY_API && parent.kind == GATEWAY.kind)
                 .then_some((parent, original))
         };
-        let (spec, extensions) = (&object.data["spec"], object.annotations().get(RULES));
+        let spec = &object.data["spec"];
+        let extensions = object.annotations().get(RULES);
         let source =
             json!({ "hostnames": spec["hostnames"], "rules": spec["rules"], RULES: extensions });
         Self {

@@ -46,8 +46,10 @@ pub(super) struct IngressPlan {
 impl IngressPlan {
     /// Also updates the entries in `index`.
     pub(super) fn new(objects: &mut IngressObjects, index: &mut RouteIndex, now: &str) -> Self {
-        let (changed, objects) = (std::mem::take(&mut objects.changed_routes), &*objects);
-        let (mut plan, backends) = (Self::default(), &BackendIndex::new(objects));
+        let changed = std::mem::take(&mut objects.changed_routes);
+        let objects = &*objects;
+        let mut plan = Self::default();
+        let backends = &BackendIndex::new(objects);
         objects
             .classes
             .values()
@@ -110,8 +112,8 @@ impl IngressPlan {
     }
 
     fn patch(&mut self, kind: &'static SourceKind, object: &ObjectMeta, status: &impl Serialize) {
-        let (key, version) =
-            (ObjectKey::of(object), object.resource_version.clone().unwrap_or_default());
+        let key = ObjectKey::of(object);
+        let version = object.resource_version.clone().unwrap_or_default();
         self.writes.statuses.push(StatusPatch { kind, key, version, status: json!(status) });
     }
 }

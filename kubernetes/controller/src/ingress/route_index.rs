@@ -126,7 +126,8 @@ impl RouteIndex {
         objects: &IngressObjects,
         now: &str,
     ) -> Vec<(RouteId, ObjectStatus)> {
-        let (mut outdated, mut current) = (Vec::new(), Vec::new());
+        let mut outdated = Vec::new();
+        let mut current = Vec::new();
         for id in &self.unreported {
             let both = self.known.get(id).zip(objects.route(id));
             match both.and_then(|(known, route)| known.new_status(route, now)) {

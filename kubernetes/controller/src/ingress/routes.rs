@@ -84,7 +84,8 @@ impl RouteInput<'_> {
             found
         };
         let ObjectKey { namespace, name } = self.key;
-        let (source, grants) = (self.kind, &self.objects.grants);
+        let source = self.kind;
+        let grants = &self.objects.grants;
         let resolver = RouteResolver {
             source,
             namespace,

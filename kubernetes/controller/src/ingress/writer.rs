@@ -37,7 +37,8 @@ impl IngressWriter {
     }
 
     async fn write_workloads(&self, leader: &LeaderContext) {
-        let (mut plans, mut applied) = (self.writes.clone(), BTreeMap::new());
+        let mut plans = self.writes.clone();
+        let mut applied = BTreeMap::new();
         plans.mark_changed();
         while plans.changed().await.is_ok() {
             let writes = Arc::clone(&plans.borrow_and_update());
@@ -46,7 +47,8 @@ impl IngressWriter {
     }
 
     async fn write_statuses(&self, leader: &LeaderContext) {
-        let (mut plans, mut patched) = (self.writes.clone(), HashSet::new());
+        let mut plans = self.writes.clone();
+        let mut patched = HashSet::new();
         plans.mark_changed();
         while plans.changed().await.is_ok() {
             let writes = Arc::clone(&plans.borrow_and_update());
@@ -100,8 +102,8 @@ impl IngressWriter {
         gateway: &ObjectKey,
         workload: Option<&IngressWorkload>,
     ) -> Result<(), ReconcileError> {
-        let (key, pin) =
-            (workload_key(gateway), self.pin.borrow().clone().ok_or(ReconcileError::NoPin)?);
+        let key = workload_key(gateway);
+        let pin = self.pin.borrow().clone().ok_or(ReconcileError::NoPin)?;
         let mut objects = workload
             .map(|workload| workload.objects(gateway, &self.template, &pin))
             .into_iter()

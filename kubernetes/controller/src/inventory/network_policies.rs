@@ -24,7 +24,8 @@ pub(super) fn translate(spec: &NetworkPolicySpec) -> NetworkRules {
 
 /// An empty list means the same as none: everything.
 fn rule(peers: Option<&[NetworkPolicyPeer]>, ports: Option<&[NetworkPolicyPort]>) -> NetworkRule {
-    let (peers, ports) = (peers.unwrap_or_default(), ports.unwrap_or_default());
+    let peers = peers.unwrap_or_default();
+    let ports = ports.unwrap_or_default();
     NetworkRule {
         peers: (!peers.is_empty()).then(|| peers.iter().filter_map(peer).collect()),
         ports: (!ports.is_empty()).then(|| ports.iter().filter_map(port).collect()),

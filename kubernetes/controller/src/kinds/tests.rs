@@ -158,7 +158,8 @@ fn definition(info: &KindInfo) -> Value {
         },
     });
     let scope = format!("{:?}", stored_kind(&info.name).unwrap().scope());
-    let (plural, singular) = (source.plural, info.name.to_lowercase());
+    let plural = source.plural;
+    let singular = info.name.to_lowercase();
     let version = json!({
         "name": "v1", "served": true, "storage": true, "subresources": { "status": {} },
         "additionalPrinterColumns": columns(&info.name), "schema": { "openAPIV3Schema": schema },

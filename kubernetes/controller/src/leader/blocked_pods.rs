@@ -92,7 +92,8 @@ impl BlockedPods {
                 None => drop(self.0.remove(&uid)),
                 Some(blocker) if self.0.get(&uid).is_some_and(|old| old.blocker == blocker) => {}
                 Some(blocker) => {
-                    let (reference, report_at) = (pod.object_ref(&()), now + blocker.grace());
+                    let reference = pod.object_ref(&());
+                    let report_at = now + blocker.grace();
                     self.0.insert(uid, BlockedPod { reference, blocker, report_at });
                 }
             },
@@ -115,7 +116,8 @@ impl BlockedPods {
 pub(super) async fn run(leader: &LeaderContext) {
     let config = watch_config().labels(SIDECAR);
     let mut pods = pin!(watcher(Api::<Pod>::all(leader.client.clone()), config).default_backoff());
-    let (mut list, mut blocked) = (ListTracker::default(), BlockedPods::default());
+    let mut list = ListTracker::default();
+    let mut blocked = BlockedPods::default();
     let uid = |pod: &Pod| pod.uid().unwrap_or_default();
     let mut ticks = tokio::time::interval(TICK);
     loop {
@@ -143,9 +145,12 @@ mod tests {
     #[test]
     fn each_cause_is_reported_once() {
         let exit = |message| json!({ "terminated": { "exitCode": 1, "message": message } });
-        let (no_agent, crash) = (exit("reason: agent-unreachable"), exit("other"));
-        let (waiting, running) = (json!({ "waiting": {} }), json!({ "running": {} }));
-        let (start, mut blocked) = (Instant::now(), BlockedPods::default());
+        let no_agent = exit("reason: agent-unreachable");
+        let crash = exit("other");
+        let waiting = json!({ "waiting": {} });
+        let running = json!({ "running": {} });
+        let start = Instant::now();
+        let mut blocked = BlockedPods::default();
         for (second, state, last, ready, expected) in [
             (0, &waiting, &json!({}), false, None),
             (20, &waiting, &no_agent, false, Some(StartupBlocker::NodeAgent)),

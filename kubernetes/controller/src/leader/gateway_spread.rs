@@ -51,7 +51,8 @@ impl Reconcile for GatewaySpreadReconciler {
         let Some(free) = nodes.iter().find(|node| is_free_for(node, pod, &pods)) else {
             return Ok(());
         };
-        let (name, free) = (pod.name_any(), free.name_any());
+        let name = pod.name_any();
+        let free = free.name_any();
         let message =
             format!("evicted {name}: it shares its node with a gateway, and {free} has none");
         evict(leader, pod, "GatewaysShareNode", &message).await?;

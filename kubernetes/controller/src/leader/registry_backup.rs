@@ -27,7 +27,8 @@ impl Reconcile for BackupReconciler {
             self.pause -= 1;
         } else if self.revision != Some(revision) {
             let backup = leader.admin.send(Method::GET, "/v1/backup", Vec::new()).await?;
-            let (revision, pause) = (Some(revision), backup.len() / PART_BYTES);
+            let revision = Some(revision);
+            let pause = backup.len() / PART_BYTES;
             *self = Self { revision, backup: backup.into(), pause, ..Self::default() };
         }
         let path = &leader.seal_key_file;

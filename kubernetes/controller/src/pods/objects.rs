@@ -41,13 +41,14 @@ pub(super) struct KubeServicePort {
 impl KubeService {
     /// `None` if its name is not a valid mesh service name.
     pub(super) fn of(service: &Service) -> Option<Self> {
-        let (key, spec) =
-            (ObjectKey::of(&service.metadata), service.spec.clone().unwrap_or_default());
+        let key = ObjectKey::of(&service.metadata);
+        let spec = service.spec.clone().unwrap_or_default();
         key.service_name().parse::<ServiceName>().ok()?;
         let is_external = spec.type_.as_deref() == Some("ExternalName");
         let port = |port: &ServicePort| {
             let text = |text: &Option<String>| text.clone().unwrap_or_default();
-            let (name, transport) = (text(&port.name), text(&port.protocol));
+            let name = text(&port.name);
+            let transport = text(&port.protocol);
             let protocol = port_protocol(&transport, &text(&port.app_protocol), &name)?;
             Some(KubeServicePort { number: u16::try_from(port.port).ok()?, protocol, name })
         };
@@ -99,8 +100,10 @@ impl SliceInfo {
             let target = u16::try_from(port.port?).ok().filter(|target| *target != 0)?;
             Some((port.name.clone().unwrap_or_default(), target))
         };
-        let (mut pods, mut others) = (Vec::new(), Vec::new());
-        let (mut nodes, mut hints) = (BTreeMap::new(), BTreeMap::new());
+        let mut pods = Vec::new();
+        let mut others = Vec::new();
+        let mut nodes = BTreeMap::new();
+        let mut hints = BTreeMap::new();
         for endpoint in &slice.endpoints {
             let target = endpoint.target_ref.as_ref();
             let pod = target.filter(|target| target.kind.as_deref() == Some("Pod"));

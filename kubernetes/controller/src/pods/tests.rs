@@ -68,7 +68,8 @@ fn pods_serve_the_services_that_select_them() {
     assert_eq!(lines(pods.take_changes()), Vec::<String>::new(), "neither has a sidecar");
     sidecar(&mut pods, "a");
     sidecar(&mut pods, "b");
-    let (a, b) = ("a web.shop 80/http=8080 healthy", "b web.shop 80/http=8080 unhealthy");
+    let a = "a web.shop 80/http=8080 healthy";
+    let b = "b web.shop 80/http=8080 unhealthy";
     assert_eq!(lines(pods.take_changes()), [a, b]);
     assert_eq!((pods.revision(), pods.take_changes()), (7, None));
     // A second slice lists the same pod, as in a dual-stack Service.
@@ -80,7 +81,8 @@ fn pods_serve_the_services_that_select_them() {
         WEB,
         &[("a", json!({ "terminating": true })), ("b", ready(true))],
     ));
-    let (a, b) = ("a web.shop 80/http=8080 draining", "b web.shop 80/http=8080 healthy");
+    let a = "a web.shop 80/http=8080 draining";
+    let b = "b web.shop 80/http=8080 healthy";
     assert_eq!(lines(pods.take_changes()), [a, b]);
     assert_eq!(lines(Some(pods.all_assignments())), [a, b]);
     pods.remove_service(&ObjectKey { namespace: "shop".into(), name: "web".into() });

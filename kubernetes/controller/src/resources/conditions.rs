@@ -93,7 +93,8 @@ pub(crate) fn route_status<'a>(
 }
 
 fn conditions(form: SourceForm, outcome: &ObjectOutcome) -> Vec<StatusCondition> {
-    let (rejection, warning) = (outcome.rejection.as_ref(), outcome.warnings.first());
+    let rejection = outcome.rejection.as_ref();
+    let warning = outcome.warnings.first();
     let accepted = |name| match rejection {
         Some(rejection) => StatusCondition::unmet(name, &rejection.reason, &rejection.message),
         None => StatusCondition::met(name, name),

@@ -109,8 +109,8 @@ mod tests {
     use causeway_documents::check_documents;
 
     fn translated(kind: &str, given: &Value) -> Value {
-        let (source, object) =
-            (SourceKind::of(kind).unwrap(), object(kind, Some("shop"), "a", given));
+        let source = SourceKind::of(kind).unwrap();
+        let object = object(kind, Some("shop"), "a", given);
         let document = document(
             &document_id(source, &object),
             &spec(source, &object, "mesh").unwrap().unwrap(),

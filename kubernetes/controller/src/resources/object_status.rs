@@ -59,7 +59,9 @@ impl StatusCondition {
     }
 
     pub(crate) fn unmet(name: &str, reason: &str, message: &str) -> Self {
-        let (name, reason, message) = (name.to_owned(), camel_case(reason), message.to_owned());
+        let name = name.to_owned();
+        let reason = camel_case(reason);
+        let message = message.to_owned();
         Self { name, status: ConditionStatus::False, reason, message, ..Self::default() }
     }
 }

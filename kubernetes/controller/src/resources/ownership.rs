@@ -52,7 +52,9 @@ impl OwnershipRecord {
 fn parse(text: &str) -> DocumentOrigins {
     let line = |line: &str| {
         let mut words = line.split(' ').map(str::to_owned);
-        let (origin, kind, name) = (words.next()?, words.next()?, words.next()?);
+        let origin = words.next()?;
+        let kind = words.next()?;
+        let name = words.next()?;
         Some((DocumentId { kind, name }, origin))
     };
     text.lines().filter_map(line).collect()

@@ -56,7 +56,8 @@ type FirstProblem = Option<ObjectRejection>;
 
 impl RouteResolver<'_> {
     pub(crate) fn resolve(&self, spec: &Value) -> Result<ResolvedRoute, NotListedError> {
-        let (mut spec, mut unresolved) = (spec.clone(), UnresolvedRefs::default());
+        let mut spec = spec.clone();
+        let mut unresolved = UnresolvedRefs::default();
         if self.source.form == SourceForm::GatewayRoute
             && let Some(Value::Array(parents)) = spec.get_mut("parentRefs")
         {
@@ -126,7 +127,8 @@ impl RouteResolver<'_> {
     ) -> Result<(), NotListedError> {
         let mut failing = if self.resolve_filters(rule, problem)? { 0.0 } else { 100.0 };
         if let Some(Value::Array(backends)) = rule.get_mut("backendRefs") {
-            let (count, total) = (backends.len(), weight(backends));
+            let count = backends.len();
+            let total = weight(backends);
             for mut backend in std::mem::take(backends) {
                 if self.is_usable(&mut backend, problem)?
                     && self.resolve_filters(&mut backend, problem)?

@@ -7,7 +7,8 @@ use tokio::time::Instant;
 impl ResourceReconciler {
     /// Resolves the references of all routes and schedules those whose result changed.
     pub(super) fn resolve_routes(&mut self) {
-        let (services, grants) = (self.services.as_deref(), &self.grants);
+        let services = self.services.as_deref();
+        let grants = &self.grants;
         for ((source, key), stored) in &mut self.objects {
             let source = &SOURCES[*source];
             if !source.is_route() {

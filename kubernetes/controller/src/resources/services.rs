@@ -27,7 +27,8 @@ impl ResourceReconciler {
         self.objects.retain(|(kind, key), _| *kind != source || services.contains_key(key));
         self.is_changed |= self.objects.len() != before || self.complete.insert(source);
         for (key, service) in services.iter() {
-            let (id, spec) = ((source, key.clone()), json!({ "ports": service.ports }));
+            let id = (source, key.clone());
+            let spec = json!({ "ports": service.ports });
             let known = self.objects.get(&id).map(|stored| &stored.object.data["spec"]);
             let is_wanted = known.is_some() || service.unavailable_reason.is_none();
             if is_wanted && !service.ports.is_empty() && known != Some(&spec) {

@@ -40,7 +40,8 @@ impl ObjectRejection {
 
 /// The document that `object` maps to, even if its spec is invalid.
 pub(crate) fn document_id(source: &SourceKind, object: &DynamicObject) -> DocumentId {
-    let (name, namespace) = (object.name_any(), object.namespace());
+    let name = object.name_any();
+    let namespace = object.namespace();
     let kind = match source.form {
         SourceForm::Document | SourceForm::Service => source.kind,
         SourceForm::ServiceExport => "Export",
@@ -276,7 +277,8 @@ pub(crate) mod tests {
         name: &str,
         spec: &Value,
     ) -> Result<Value, ObjectRejection> {
-        let (source, object) = (SourceKind::of(kind).unwrap(), object(kind, namespace, name, spec));
+        let source = SourceKind::of(kind).unwrap();
+        let object = object(kind, namespace, name, spec);
         let document = document(
             &document_id(source, &object),
             &super::spec(source, &object, "mesh")?.unwrap(),
@@ -358,7 +360,8 @@ pub(crate) mod tests {
     #[test]
     fn route_names_are_converted_to_dns_labels() {
         assert_eq!(label("orders"), "orders");
-        let (dotted, long) = (label("a.b"), "a.".repeat(100));
+        let dotted = label("a.b");
+        let long = "a.".repeat(100);
         assert!(dotted.starts_with("a-b-") && dotted != label("a-b"), "{dotted}");
         assert!(label(&long).len() <= 58 && label(&long) != label(&long[2..]));
         let route = |kind: &str| {

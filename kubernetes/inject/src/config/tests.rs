@@ -114,7 +114,8 @@ fn secrets_are_mounted_and_not_read() {
     let text = "otlp-header = ['authorization=@/etc/causeway/secrets/otlp.v1/token']\n\
         otlp-ca-file = '/etc/causeway/secrets/otlp.v1/ca.crt'";
     let spec = injected(text, &json!({})).unwrap();
-    let (volumes, mount) = (&spec["volumes"], &spec["initContainers"][1]["volumeMounts"][2]);
+    let volumes = &spec["volumes"];
+    let mount = &spec["initContainers"][1]["volumeMounts"][2];
     assert_eq!(volumes[2], json!({ "name": mount["name"], "secret": { "secretName": "otlp.v1" } }));
     assert_eq!(mount["mountPath"], "/etc/causeway/secrets/otlp.v1");
     assert!(volumes[3].is_null());

@@ -173,7 +173,8 @@ mod tests {
     #[test]
     fn client_matches_can_be_intersected() {
         let caller = |text: &str| principal(text, &IstioSettings::default()).unwrap();
-        let (shop, web) = (caller("cluster.local/ns/shop/*"), caller("*/sa/web"));
+        let shop = caller("cluster.local/ns/shop/*");
+        let web = caller("*/sa/web");
         assert_eq!(intersect(&shop, &web), Ok(Some(caller("cluster.local/ns/shop/sa/web"))));
         assert_eq!(intersect(&shop, &caller("cluster.local/ns/bank/*")), Ok(None));
         assert!(intersect(&shop, &caller("cluster.local/ns/s*")).is_err());

@@ -17,7 +17,8 @@ pub(super) fn convert(
     context: &ConversionContext<'_>,
     findings: &mut ObjectFindings<'_>,
 ) -> Vec<ConvertedDocument> {
-    let (object, settings) = (policy.object, context.settings);
+    let object = policy.object;
+    let settings = context.settings;
     let Some(server) = server(&object.spec()["provider"]["name"], context, findings) else {
         return Vec::new();
     };
@@ -60,7 +61,8 @@ fn requests(
     scope: &RuleContext<'_>,
     findings: &mut ObjectFindings<'_>,
 ) -> Option<Value> {
-    let (mut operations, mut has_all) = (Vec::new(), false);
+    let mut operations = Vec::new();
+    let mut has_all = false;
     for (path, rule) in rules {
         let mut rule = UnreadFields::new(rule, path, findings);
         let own = rule.items("to", findings);

@@ -52,7 +52,8 @@ pub(super) fn operation(
         findings.refuse(path, value, EMPTY_OPERATION);
         return None;
     };
-    let (mut operation, mut possible) = (IstioOperation::default(), true);
+    let mut operation = IstioOperation::default();
+    let mut possible = true;
     let ports_path = fields.path_of("ports");
     if let Some(ports) = fields.texts("ports", findings) {
         match service_ports(&ports, scope) {

@@ -34,11 +34,9 @@ pub(super) fn rules(
     findings: &mut ObjectFindings<'_>,
 ) -> Vec<Value> {
     let mut fields = UnreadFields::new(value, path, findings);
-    let (from, to, when) = (
-        fields.items("from", findings),
-        fields.items("to", findings),
-        fields.items("when", findings),
-    );
+    let from = fields.items("from", findings);
+    let to = fields.items("to", findings);
+    let when = fields.items("when", findings);
     fields.refuse_rest("unknown field", findings);
     let mut parts = AccessRuleBuilder {
         sources: Vec::new(),
@@ -77,7 +75,8 @@ fn source(
         findings.refuse(path, value, EMPTY_SOURCE);
         return Vec::new();
     };
-    let (mut sources, mut named) = (vec![IstioSource::default()], false);
+    let mut sources = vec![IstioSource::default()];
+    let mut named = false;
     for name in ["principals", "namespaces", "serviceAccounts", "requestPrincipals"] {
         let path = fields.path_of(name);
         if let Some(values) = fields.texts(name, findings) {
@@ -163,7 +162,8 @@ impl AccessRuleBuilder {
     ) {
         let mut fields = UnreadFields::new(value, path, findings);
         let key = fields.text("key", findings).unwrap_or_default();
-        let (path, values) = (fields.path_of("values"), fields.texts("values", findings));
+        let path = fields.path_of("values");
+        let values = fields.texts("values", findings);
         fields.refuse_rest(NO_NEGATION, findings);
         let Some(values) = values else {
             findings.refuse(&path, value, "specify the values");

@@ -176,10 +176,8 @@ mod tests {
         let services = |names: &[&str]| {
             IstioPolicyTarget::Services(names.iter().map(|name| name.parse().unwrap()).collect())
         };
-        let (shop, bank) = (
-            IstioPolicyTarget::Namespace("shop".to_owned()),
-            IstioPolicyTarget::Namespace("bank".to_owned()),
-        );
+        let shop = IstioPolicyTarget::Namespace("shop".to_owned());
+        let bank = IstioPolicyTarget::Namespace("bank".to_owned());
         let rows = [
             (shop.clone(), bank.clone(), false),
             (shop.clone(), services(&["a.shop"]), true),

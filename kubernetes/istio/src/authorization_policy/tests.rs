@@ -146,10 +146,8 @@ fn deny_policies_allow_others_unless_an_allow_policy_exists() {
         "action": "DENY", "rules": [{ "from": [{ "source": { "namespaces": ["dev"] } }] }]
     });
     let allow = json!({ "rules": [{ "from": [{ "source": { "namespaces": ["web"] } }] }] });
-    let (denied, everybody) = (
-        json!({ "action": "deny", "from": [{ "namespace": "dev" }] }),
-        json!({ "action": "allow" }),
-    );
+    let denied = json!({ "action": "deny", "from": [{ "namespace": "dev" }] });
+    let everybody = json!({ "action": "allow" });
     let allowed = json!([{ "action": "allow", "from": [{ "namespace": "web" }] }]);
     let open = json!([denied, everybody]);
 

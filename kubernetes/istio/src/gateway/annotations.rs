@@ -63,7 +63,8 @@ pub(super) fn copied(service: &Value, findings: &mut ObjectFindings<'_>) -> Labe
 
 /// Why the new load balancer cannot have this annotation.
 fn conflict(key: &str, value: &str) -> Option<&'static str> {
-    let (key, value) = (key.to_ascii_lowercase(), value.to_ascii_lowercase());
+    let key = key.to_ascii_lowercase();
+    let value = value.to_ascii_lowercase();
     let is_on = !["false", "none", ""].contains(&&*value);
     if CLAIMS.iter().any(|claim| key.ends_with(claim)) {
         Some("claims the old address or load balancer: set a new one in infrastructure.annotations")

@@ -59,7 +59,8 @@ pub(super) fn read<'a>(
     own: &'a str,
     findings: &mut ObjectFindings<'_>,
 ) -> Vec<IstioListener<'a>> {
-    let (path, given) = (server.path_of("port"), server.take("port").unwrap_or(&Value::Null));
+    let path = server.path_of("port");
+    let given = server.take("port").unwrap_or(&Value::Null);
     let mut port = UnreadFields::new(given, &path, findings);
     let protocol = port.text("protocol", findings).unwrap_or_default().to_ascii_uppercase();
     let Some(port) = port.port("number", findings) else {
@@ -72,7 +73,8 @@ pub(super) fn read<'a>(
         findings.leave_out(&format!("{path}.protocol"), &protocol, advice);
         return Vec::new();
     };
-    let (path, hosts) = (server.path_of("hosts"), server.texts("hosts", findings));
+    let path = server.path_of("hosts");
+    let hosts = server.texts("hosts", findings);
     server.take("name");
     server.refuse_rest("an ingress has no such setting: remove it", findings);
     let listener = |host: &'a str| {
@@ -102,9 +104,11 @@ fn usage<'a>(
     server: &mut UnreadFields<'a>,
     findings: &mut ObjectFindings<'_>,
 ) -> Option<(ListenerUse, Vec<&'a str>)> {
-    let (path, given) = (server.path_of("tls"), server.take("tls").unwrap_or(&Value::Null));
+    let path = server.path_of("tls");
+    let given = server.take("tls").unwrap_or(&Value::Null);
     let mut tls = UnreadFields::new(given, &path, findings);
-    let (mode, redirects) = (tls.text("mode", findings), tls.flag("httpsRedirect", findings));
+    let mode = tls.text("mode", findings);
+    let redirects = tls.flag("httpsRedirect", findings);
     let mut secrets = tls.texts("credentialNames", findings).unwrap_or_default();
     secrets.extend(tls.text("credentialName", findings));
     let is_plain = matches!(protocol, "HTTP" | "HTTP2" | "GRPC" | "GRPC-WEB");

@@ -26,13 +26,16 @@ pub(super) fn backends(
     context: &ConversionContext<'_>,
     findings: &mut ObjectFindings<'_>,
 ) -> ConvertedBackends {
-    let (path, items) = (fields.path_of("route"), fields.items("route", findings));
+    let path = fields.path_of("route");
+    let items = fields.items("route", findings);
     let alone = items.len() == 1;
-    let (mut backends, mut policies) = (ConvertedBackends::default(), Vec::new());
+    let mut backends = ConvertedBackends::default();
+    let mut policies = Vec::new();
     for (path, item) in items {
         let mut item = UnreadFields::new(item, &path, findings);
         let weight = item.number("weight", findings);
-        let (headers, changes) = (item.path_of("headers"), item.take("headers"));
+        let headers = item.path_of("headers");
+        let changes = item.take("headers");
         let destination = item.take("destination").unwrap_or(&Value::Null);
         if let Some((mut backend, policy)) =
             to_backend(destination, &item.path_of("destination"), namespace, context, findings)

@@ -128,7 +128,8 @@ fn paths(
     prefixes: PrefixUse,
     findings: &mut ObjectFindings<'_>,
 ) -> Vec<PathAlternative> {
-    let (path, ignore_case) = (fields.path_of("uri"), fields.flag("ignoreUriCase", findings));
+    let path = fields.path_of("uri");
+    let ignore_case = fields.flag("ignoreUriCase", findings);
     let Some(value) = fields.take("uri") else { return vec![(None, None)] };
     let text = text(value, &path, findings);
     if let IstioStringMatch::Prefix(prefix) = text

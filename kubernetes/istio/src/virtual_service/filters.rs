@@ -56,8 +56,8 @@ impl FilterBuilder {
                 ));
             }
             given.refuse_rest("unknown field", findings);
-            let (removed, others) =
-                (&modifier[0].1, modifier.iter().skip(1).flat_map(|(_, headers)| headers));
+            let removed = &modifier[0].1;
+            let others = modifier.iter().skip(1).flat_map(|(_, headers)| headers);
             if others.clone().any(|header| removed.contains(&header["name"])) {
                 findings.refuse(
                     &path,
@@ -235,7 +235,8 @@ impl FilterBuilder {
     ) {
         let path = fields.path_of("corsPolicy");
         let Some(value) = fields.take("corsPolicy") else { return };
-        let (mut given, mut cors) = (UnreadFields::new(value, &path, findings), Map::new());
+        let mut given = UnreadFields::new(value, &path, findings);
+        let mut cors = Map::new();
         let mut origins = given.texts("allowOrigin", findings).unwrap_or_default();
         for (path, origin) in given.items("allowOrigins", findings) {
             let mut origin = UnreadFields::new(origin, &path, findings);
@@ -264,7 +265,8 @@ impl FilterBuilder {
     ) {
         let path = fields.path_of("fault");
         let Some(value) = fields.take("fault") else { return };
-        let (mut given, mut fault) = (UnreadFields::new(value, &path, findings), Map::new());
+        let mut given = UnreadFields::new(value, &path, findings);
+        let mut fault = Map::new();
         for part in ["delay", "abort"] {
             let Some(mut one) = given.fields(part, findings) else { continue };
             let mut built = Map::new();

@@ -36,9 +36,11 @@ impl<'a> GatewayRuleWriter<'a> {
         rules: Vec<Value>,
     ) -> Result<Vec<ConvertedDocument>, String> {
         let mut rules: Vec<Value> = rules.into_iter().flat_map(split).collect();
-        let (is_split, mut routes) = (rules.len() > MAX_RULES, Vec::new());
+        let is_split = rules.len() > MAX_RULES;
+        let mut routes = Vec::new();
         for rules in rules.chunks_mut(MAX_RULES) {
-            let (mut extensions, mut names) = (Map::new(), BTreeSet::new());
+            let mut extensions = Map::new();
+            let mut names = BTreeSet::new();
             for (index, rule) in rules.iter_mut().enumerate() {
                 let mut name = rule["name"].as_str().unwrap_or("rule").to_owned();
                 while name == "rule" || !names.insert(name.clone()) {
@@ -100,7 +102,8 @@ impl<'a> GatewayRuleWriter<'a> {
     fn backend(&mut self, backend: &mut Value) -> Result<(), String> {
         let service: ServiceName =
             serde_json::from_value(backend["name"].take()).map_err(|error| error.to_string())?;
-        let (name, namespace) = (service.service().as_str(), service.namespace().as_str());
+        let name = service.service().as_str();
+        let namespace = service.namespace().as_str();
         backend["name"] = name.into();
         if namespace != self.namespace {
             backend["namespace"] = namespace.into();

@@ -53,7 +53,8 @@ fn rule(
         .flat_map(|(path, value)| conditions(value, &path, prefixes, findings));
     let conditions: Vec<MatchCondition> = given.chain(all).collect();
 
-    let (mut action, mut filters) = (Map::new(), FilterBuilder::default());
+    let mut action = Map::new();
+    let mut filters = FilterBuilder::default();
     if let Some(name) =
         fields.text("name", findings).map(label).filter(|name| name.parse::<Label>().is_ok())
     {

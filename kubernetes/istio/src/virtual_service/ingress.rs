@@ -74,7 +74,8 @@ impl IngressRoute<'_> {
     ) -> Vec<ConvertedDocument> {
         let conditions = http.iter().flat_map(|rule| &rule.conditions);
         let named: BTreeSet<u16> = conditions.filter_map(|condition| condition.port).collect();
-        let (mut by_port, mut documents) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
+        let mut by_port = BTreeMap::<_, Vec<_>>::new();
+        let mut documents = Vec::new();
         for listener in self.accepting(ListenerUse::Http, hosts) {
             by_port.entry(named.get(&listener.server_port).copied()).or_default().push(listener);
         }
@@ -91,7 +92,8 @@ impl IngressRoute<'_> {
         findings: &mut ObjectFindings<'_>,
     ) -> Vec<ConvertedDocument> {
         let backends = backends(&mut rule, self.audience.namespace, self.context, findings);
-        let (mut action, mut documents) = (Value::from(backends.policy), Vec::new());
+        let mut action = Value::from(backends.policy);
+        let mut documents = Vec::new();
         action["backendRefs"] = backends.refs.into();
         let matches = rule.items("match", findings).into_iter();
         for (path, condition) in

@@ -161,7 +161,8 @@ fn merge_conditions(
     other: &ConvertedMatch,
 ) -> ConvertedMatch {
     let method = one.method.clone().or_else(|| other.method.clone());
-    let (mut headers, mut query) = (one.headers.clone(), one.query.clone());
+    let mut headers = one.headers.clone();
+    let mut query = one.query.clone();
     add(&mut headers, &other.headers);
     add(&mut query, &other.query);
     ConvertedMatch { path, method, headers, query }

@@ -128,12 +128,10 @@ mod tests {
     #[test]
     fn path_sets_are_intersected() {
         let path = |text: &str| text.parse().unwrap();
-        let (below, longer) =
-            (|text| PathSet::Below(path(text)), |text| PathSet::Longer(path(text)));
-        let (exact, pattern) = (
-            |text| PathSet::Exact(path(text)),
-            |text: &str| PathSet::Pattern(text.parse().unwrap()),
-        );
+        let below = |text| PathSet::Below(path(text));
+        let longer = |text| PathSet::Longer(path(text));
+        let exact = |text| PathSet::Exact(path(text));
+        let pattern = |text: &str| PathSet::Pattern(text.parse().unwrap());
         let rows = [
             (below("/a"), below("/a/b"), Some(below("/a/b"))),
             (below("/a/b"), below("/a"), Some(below("/a/b"))),

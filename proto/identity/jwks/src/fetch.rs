@@ -168,7 +168,8 @@ impl JwksFetcher {
     }
 
     async fn download(&self, source: &KeySource) -> Result<Bytes, JwksFetchError> {
-        let (trust, authority) = (self.trust.clone(), source.authority.clone());
+        let trust = self.trust.clone();
+        let authority = source.authority.clone();
         // Reload the roots for each fetch: they can change, and caching them would waste memory.
         let download = spawn_blocking(move || match authority {
             Some(own) => parse_certificates(own.as_str().as_bytes()).map_err(|cause| {

@@ -88,7 +88,8 @@ impl JwksClient {
         metrics: &JwksMetrics,
         tasks: &Tasks,
     ) -> Self {
-        let (fetcher, runtime) = (Arc::new(JwksFetcher::new(trust)), Handle::current());
+        let fetcher = Arc::new(JwksFetcher::new(trust));
+        let runtime = Handle::current();
         Self { fetcher, refresh, metrics: metrics.clone(), tasks: tasks.clone(), runtime }
     }
 
@@ -162,7 +163,8 @@ impl JwksSubscription {
     /// fetch and returns whether the keys may have changed. During the cooldown it returns `false`
     /// immediately.
     pub fn refresh(&self, seen: &JwksState) -> impl Future<Output = bool> + Send + use<> {
-        let (mut state, fetch_count) = (self.state.clone(), seen.fetch_count);
+        let mut state = self.state.clone();
+        let fetch_count = seen.fetch_count;
         self.requested_fetch.send_if_modified(|requested_fetch| {
             let before =
                 std::mem::replace(requested_fetch, (fetch_count + 1).max(*requested_fetch));
@@ -193,7 +195,8 @@ impl JwksRefresher {
     async fn run(self, mut requested_fetch: watch::Receiver<u64>) {
         // Digest and time of the last successful response.
         let mut last: Option<(_, Instant)> = None;
-        let (mut backoff, mut failing) = (self.refresh.initial_backoff, None);
+        let mut backoff = self.refresh.initial_backoff;
+        let mut failing = None;
         loop {
             let fetched = self.fetcher.fetch(&self.source).await;
             self.metrics
@@ -281,7 +284,8 @@ impl JwksRefresher {
 
     /// Logs the failure. The returned guard counts the issuer as failing until it is dropped.
     fn report_failure(&self, error: &JwksFetchError) -> FailingIssuerGuard {
-        let (uri, reason) = (self.source.location.uri(), error.reason());
+        let uri = self.source.location.uri();
+        let reason = error.reason();
         if self.state_tx.borrow().loaded {
             tracing::warn!(
                 %uri, reason, %error,

@@ -48,7 +48,8 @@ async fn keys_are_fetched_only_from_a_trusted_server() {
 
 #[tokio::test]
 async fn the_ca_of_a_source_replaces_the_default_trust() {
-    let (login, other) = (Login::start(&[&Signer::new()]).await, Login::start(&[]).await);
+    let login = Login::start(&[&Signer::new()]).await;
+    let other = Login::start(&[]).await;
     let by = |login: &Login| {
         let pem: PemCertificates =
             std::fs::read_to_string(login.ca_file()).unwrap().parse().unwrap();
@@ -97,7 +98,8 @@ async fn an_issuer_specifies_where_its_keys_are() {
 #[tokio::test]
 async fn an_answer_that_is_no_key_set_reports_why() {
     let login = Login::start(&[]).await;
-    let (fetcher, source) = (fetcher(&login), at(&login.uri()));
+    let fetcher = fetcher(&login);
+    let source = at(&login.uri());
     let long = " ".repeat(Jwks::MAX_PUBLISHED_LEN + 1);
     let endless = format!("HTTP/1.1 200 OK\r\n\r\n{long}");
     let rows = [
@@ -126,9 +128,11 @@ async fn an_answer_that_is_no_key_set_reports_why() {
 #[tokio::test]
 async fn a_slow_or_dead_server_blocks_no_caller() {
     let login = Login::start(&[]).await;
-    let (fetcher, source) = (Arc::new(fetcher(&login)), at(&login.uri()));
+    let fetcher = Arc::new(fetcher(&login));
+    let source = at(&login.uri());
     login.say_raw("HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\n{\"ke");
-    let (asking, place) = (Arc::clone(&fetcher), source.clone());
+    let asking = Arc::clone(&fetcher);
+    let place = source.clone();
     let slow = tokio::spawn(async move { asking.fetch(&place).await });
     let asked = async {
         while login.asked() == 0 {
@@ -169,8 +173,9 @@ fn follow_at(
     login: &Login,
     pace: JwksRefreshConfig,
 ) -> (Arc<JwksSubscription>, JwksMetrics, Tasks, JwksGeneration) {
-    let (metrics, tasks, changes) =
-        (JwksMetrics::default(), Tasks::new(), JwksGeneration::default());
+    let metrics = JwksMetrics::default();
+    let tasks = Tasks::new();
+    let changes = JwksGeneration::default();
     let publishers = JwksClient::new(trusting(login), pace, &metrics, &tasks);
     (publishers.subscribe(at(&login.uri()), &changes), metrics, tasks, changes)
 }

@@ -16,12 +16,13 @@ pub(crate) struct RevocationIndex {
 
 impl RevocationIndex {
     pub(crate) fn compile(bundle: &TrustBundle) -> Result<Self, IdentityError> {
-        let (count, max) = (bundle.revoked.len(), Revocation::MAX_PER_DOMAIN);
+        let count = bundle.revoked.len();
+        let max = Revocation::MAX_PER_DOMAIN;
         if count > max {
             return Err(bundle.error(format!("it has {count} revocations, the limit is {max}")));
         }
-        let (bytes, max) =
-            (trust_bundle_len(&bundle.roots, &bundle.revoked), Revocation::MAX_TRUST_BYTES);
+        let bytes = trust_bundle_len(&bundle.roots, &bundle.revoked);
+        let max = Revocation::MAX_TRUST_BYTES;
         if bytes > max {
             return Err(bundle.error(format!(
                 "its roots and revocations take {bytes} bytes, the limit is {max}: finish a root \

@@ -36,7 +36,8 @@ pub(crate) struct CompiledBundle {
 
 impl CompiledBundle {
     fn compile(bundle: TrustBundle) -> Result<(TrustDomain, Arc<Self>), IdentityError> {
-        let (anchors, revoked) = (bundle.anchors()?, RevocationIndex::compile(&bundle)?);
+        let anchors = bundle.anchors()?;
+        let revoked = RevocationIndex::compile(&bundle)?;
         let fingerprints = bundle.roots.iter().map(|root| fingerprint(root)).collect();
         let domain = bundle.trust_domain.clone();
         Ok((domain, Arc::new(Self { bundle: Arc::new(bundle), anchors, fingerprints, revoked })))
@@ -145,7 +146,8 @@ mod tests {
     fn clones_share_their_bundles() {
         let store = BundleStore::new();
         let other = store.clone();
-        let (iad, phx) = (bundle("iad.mesh"), bundle("phx.mesh"));
+        let iad = bundle("iad.mesh");
+        let phx = bundle("phx.mesh");
         store.set(iad.clone()).unwrap();
         assert_eq!(*other.get(&iad.trust_domain).unwrap(), iad);
         let newer = bundle("iad.mesh");

@@ -52,15 +52,18 @@ impl<'a> ChainCert<'a> {
         self.check_authority(trust_domain, below)?;
         self.check_usage()?;
         check_name_constraints(&self.cert, trust_domain).map_err(|cause| self.error(cause))?;
-        let (from, to) = (self.facts.not_before, self.facts.not_after);
+        let from = self.facts.not_before;
+        let to = self.facts.not_after;
         if self.facts.is_not_yet_valid(now) {
-            let (from, now) = (timestamp::to_rfc3339(from), timestamp::to_rfc3339(now));
+            let from = timestamp::to_rfc3339(from);
+            let now = timestamp::to_rfc3339(now);
             return Err(
                 self.error(format!("it is not valid before {from}, and the current time is {now}"))
             );
         }
         if now >= to {
-            let (to, now) = (timestamp::to_rfc3339(to), timestamp::to_rfc3339(now));
+            let to = timestamp::to_rfc3339(to);
+            let now = timestamp::to_rfc3339(now);
             return Err(self.error(format!("it expired at {to}, and the current time is {now}")));
         }
         Ok(())
@@ -120,7 +123,8 @@ impl<'a> ChainCert<'a> {
     fn check_signed_by(&self, issuer: &Self) -> Result<(), IdentityError> {
         let order = "list the signing certificate first, then its issuer, and so on up to the root";
         if self.cert.issuer().as_raw() != issuer.cert.subject().as_raw() {
-            let (by, next) = (self.cert.issuer(), &issuer.label);
+            let by = self.cert.issuer();
+            let next = &issuer.label;
             return Err(self.error(format!(
                 "it was issued by \"{by}\", but the next certificate is {next}; {order}"
             )));
@@ -222,7 +226,8 @@ fn check_name_constraints(
         Some(_) => trust_domain.as_str().ends_with(base.as_str()),
         None => trust_domain.as_str() == base,
     };
-    let (allowed, denied) = (uris(permitted), uris(excluded));
+    let allowed = uris(permitted);
+    let denied = uris(excluded);
     if !allowed.is_empty() && !allowed.iter().any(covers) {
         let allowed = allowed.join(", ");
         return Err(format!(

@@ -34,7 +34,8 @@ impl PublicCertificate {
     /// Either is missing or malformed, or they do not belong together.
     pub fn from_pem(chain: &str, key: &str) -> Result<Self, IdentityError> {
         let invalid = |what| move |cause| IdentityError::Certificate { what, cause };
-        let (bad_chain, bad_key) = (invalid("the certificate"), invalid("the key"));
+        let bad_chain = invalid("the certificate");
+        let bad_key = invalid("the key");
         let chain: Result<Vec<_>, _> =
             CertificateDer::pem_slice_iter(unindent(chain).as_bytes()).collect();
         let chain = chain.map_err(|error| bad_chain(describe_pem_error(&error)))?;
@@ -103,7 +104,8 @@ impl PublicCertificateSet {
 
 impl ResolvesServerCert for PublicCertificateSet {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let (by_name, name) = (self.by_name.load(), hello.server_name().unwrap_or_default());
+        let by_name = self.by_name.load();
+        let name = hello.server_name().unwrap_or_default();
         let wildcard = name.split_once('.').map(|(_, parent)| format!("*.{parent}"));
         let names = [name, wildcard.as_deref().unwrap_or_default(), ""];
         let mut candidates = names.into_iter().filter_map(|name| by_name.get(name)).flatten();

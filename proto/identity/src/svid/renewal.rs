@@ -71,7 +71,8 @@ mod tests {
         fn renewal_always_leaves_a_margin_before_expiry(
             lifetime in 1u64..400 * 86_400, key: [u8; 32]
         ) {
-            let (issued, lifetime) = (from_unix(1_800_000_000), Duration::from_secs(lifetime));
+            let issued = from_unix(1_800_000_000);
+            let lifetime = Duration::from_secs(lifetime);
             let due = renewal_time(issued - MAX_CLOCK_SKEW, issued + lifetime, &key);
             prop_assert!(due > issued && due <= issued + lifetime - margin(lifetime));
             prop_assert_eq!(due, renewal_time(issued - MAX_CLOCK_SKEW, issued + lifetime, &key));
@@ -79,7 +80,8 @@ mod tests {
 
         #[test]
         fn odd_certificates_never_panic(from: u32, to: u32, key: [u8; 32]) {
-            let (from, to) = (from_unix(from.into()), from_unix(to.into()));
+            let from = from_unix(from.into());
+            let to = from_unix(to.into());
             prop_assert!(renewal_time(from, to, &key) <= to.max(from));
         }
     }

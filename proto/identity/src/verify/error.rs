@@ -171,7 +171,9 @@ fn revoked(id: &SpiffeId, issued_before: u64) -> String {
 
 /// The message for an expired certificate. `subject` is "of ID " or empty.
 pub(crate) fn expired(subject: &str, not_after: SystemTime, now: SystemTime) -> String {
-    let (ago, end, now) = (distance(not_after, now), to_rfc3339(not_after), to_rfc3339(now));
+    let ago = distance(not_after, now);
+    let end = to_rfc3339(not_after);
+    let now = to_rfc3339(now);
     format!(
         "the certificate {subject}expired at {end}, {ago} ago by this machine's clock ({now}); \
          check the clocks of both machines, then find out why it was not renewed"
@@ -180,7 +182,9 @@ pub(crate) fn expired(subject: &str, not_after: SystemTime, now: SystemTime) -> 
 
 /// The message for a certificate that is not valid yet.
 pub(crate) fn not_yet_valid(subject: &str, not_before: SystemTime, now: SystemTime) -> String {
-    let (ahead, start, now) = (distance(now, not_before), to_rfc3339(not_before), to_rfc3339(now));
+    let ahead = distance(now, not_before);
+    let start = to_rfc3339(not_before);
+    let now = to_rfc3339(now);
     format!(
         "the certificate {subject}is not valid before {start}, {ahead} from now by this machine's \
          clock ({now}); check the clocks of both machines"

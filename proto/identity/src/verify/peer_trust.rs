@@ -93,7 +93,8 @@ impl BundleStore {
     pub fn check_trust(&self, peer_trust: &PeerTrust) -> Result<(), VerifyError> {
         let PeerTrust { id, root, issued, key, signers } = peer_trust;
         let Some(entry) = self.entry(id.trust_domain()) else {
-            let (trust_domain, known) = (id.trust_domain().clone(), self.domains());
+            let trust_domain = id.trust_domain().clone();
+            let known = self.domains();
             return Err(VerifyError::UnknownTrustDomain { id: id.clone(), trust_domain, known });
         };
         if signers.iter().any(|(key, not_before)| entry.revoked.is_signer_revoked(key, *not_before))

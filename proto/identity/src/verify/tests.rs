@@ -32,10 +32,12 @@ fn reason(result: Result<SpiffeId, VerifyError>) -> &'static str {
 #[test]
 fn the_clock_skew_limit_is_exact() {
     let iad = ca("iad.mesh");
-    let (store, chain) = (store(&[&iad]), issue(&iad, "/ns/a/sa/b"));
+    let store = store(&[&iad]);
+    let chain = issue(&iad, "/ns/a/sa/b");
     let at = |now| reason(verify_chain(&store, &chain, CertUsage::Client, now));
     let second = Duration::from_secs(1);
-    let (first, last) = (start() - 2 * MAX_CLOCK_SKEW, start() + TTL + MAX_CLOCK_SKEW);
+    let first = start() - 2 * MAX_CLOCK_SKEW;
+    let last = start() + TTL + MAX_CLOCK_SKEW;
     assert_eq!((at(start()), at(first), at(last)), ("ok", "ok", "ok"));
     assert_eq!(at(first - second), "certificate-not-yet-valid");
     assert_eq!(at(last + second), "certificate-expired");
@@ -49,7 +51,9 @@ fn the_clock_skew_limit_is_exact() {
 
 #[test]
 fn each_trust_domain_is_verified_by_its_own_roots() {
-    let (iad, phx, posing) = (ca("iad.mesh"), ca("phx.mesh"), ca("iad.mesh"));
+    let iad = ca("iad.mesh");
+    let phx = ca("phx.mesh");
+    let posing = ca("iad.mesh");
     let both = store(&[&iad, &phx]);
     let check = |store: &BundleStore, chain: &[CertificateDer<'_>]| {
         verify_chain(store, chain, CertUsage::Server, start())
@@ -118,7 +122,8 @@ fn server_rules_check_identity_and_role() {
 
 #[test]
 fn a_pinned_root_must_be_presented_and_have_signed() {
-    let (iad, phx) = (ca("iad.mesh"), ca("phx.mesh"));
+    let iad = ca("iad.mesh");
+    let phx = ca("phx.mesh");
     let root = |ca: &ClusterCa| CertificateDer::from(ca.root_der().to_vec());
     let pin = iad.bundle().fingerprint();
     let rule = ServerRule::Fingerprint(pin);

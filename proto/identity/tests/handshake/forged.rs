@@ -39,7 +39,8 @@ fn verify(bundles: &BundleStore, chain: &[CertificateDer<'_>]) -> &'static str {
 
 #[test]
 fn a_linked_cluster_cannot_impersonate_another() {
-    let (iad, phx) = (ca("iad.mesh"), ca("phx.mesh"));
+    let iad = ca("iad.mesh");
+    let phx = ca("phx.mesh");
     let both = store(&[&iad, &phx]);
     let (cert, key) =
         forge(&phx, |params| params.subject_alt_names.push(uri("spiffe://iad.mesh/ns/a/sa/b")));

@@ -17,9 +17,11 @@ const MINUTE: Duration = Duration::from_secs(60);
 
 #[test]
 fn two_clusters_trust_each_other() {
-    let (iad, phx) = (ca("iad.mesh"), ca("phx.mesh"));
+    let iad = ca("iad.mesh");
+    let phx = ca("phx.mesh");
     let both = store(&[&iad, &phx]);
-    let (caller, callee) = (svid(&iad, "/ns/shop/sa/cart"), svid(&phx, "/ns/shop/sa/payments"));
+    let caller = svid(&iad, "/ns/shop/sa/cart");
+    let callee = svid(&phx, "/ns/shop/sa/payments");
     let rule = one_of(id(&phx, "/ns/shop/sa/payments"));
     let pair = handshake(&client(rule, &both, &caller), &server(&callee, &both)).unwrap();
     assert_eq!(pair.ids(), (Some(id(&iad, "/ns/shop/sa/cart")), id(&phx, "/ns/shop/sa/payments")));
@@ -40,8 +42,10 @@ fn two_clusters_trust_each_other() {
 fn no_session_is_resumed() {
     let iad = ca("iad.mesh");
     let both = store(&[&iad]);
-    let (a, b) = (svid(&iad, "/ns/a/sa/a"), svid(&iad, "/ns/a/sa/b"));
-    let (client, server) = (client(one_of(id(&iad, "/ns/a/sa/b")), &both, &a), server(&b, &both));
+    let a = svid(&iad, "/ns/a/sa/a");
+    let b = svid(&iad, "/ns/a/sa/b");
+    let client = client(one_of(id(&iad, "/ns/a/sa/b")), &both, &a);
+    let server = server(&b, &both);
     for _ in 0..2 {
         let pair = handshake(&client, &server).unwrap();
         assert_eq!(pair.client.handshake_kind(), Some(HandshakeKind::Full));
@@ -51,9 +55,13 @@ fn no_session_is_resumed() {
 
 #[test]
 fn an_unknown_trust_domain_is_refused_by_either_side() {
-    let (iad, phx) = (ca("iad.mesh"), ca("phx.mesh"));
-    let (caller, callee) = (svid(&iad, "/ns/a/sa/a"), svid(&phx, "/ns/a/sa/b"));
-    let (both, only_phx, only_iad) = (store(&[&iad, &phx]), store(&[&phx]), store(&[&iad]));
+    let iad = ca("iad.mesh");
+    let phx = ca("phx.mesh");
+    let caller = svid(&iad, "/ns/a/sa/a");
+    let callee = svid(&phx, "/ns/a/sa/b");
+    let both = store(&[&iad, &phx]);
+    let only_phx = store(&[&phx]);
+    let only_iad = store(&[&iad]);
     let rule = one_of(id(&phx, "/ns/a/sa/b"));
     let by_server = handshake(&client(rule.clone(), &both, &caller), &server(&callee, &only_phx))
         .err()
@@ -72,9 +80,11 @@ fn an_unknown_trust_domain_is_refused_by_either_side() {
 
 #[test]
 fn a_removed_bundle_ends_trust_at_the_next_handshake() {
-    let (iad, phx) = (ca("iad.mesh"), ca("phx.mesh"));
+    let iad = ca("iad.mesh");
+    let phx = ca("phx.mesh");
     let both = store(&[&iad, &phx]);
-    let (caller, callee) = (svid(&iad, "/ns/a/sa/a"), svid(&phx, "/ns/a/sa/b"));
+    let caller = svid(&iad, "/ns/a/sa/a");
+    let callee = svid(&phx, "/ns/a/sa/b");
     let client = client(one_of(id(&phx, "/ns/a/sa/b")), &both, &caller);
     let server = server(&callee, &store(&[&iad, &phx]));
     handshake(&client, &server).unwrap();
@@ -90,7 +100,8 @@ fn with_client_of(offset_minutes: i64, ttl: Duration) -> Result<Pair, Failed> {
     let distance = MINUTE * u32::try_from(offset_minutes.abs()).unwrap();
     let now = SystemTime::now();
     let issued = if offset_minutes < 0 { now - distance } else { now + distance };
-    let (caller, callee) = (svid_at(&iad, "/ns/a/sa/a", issued, ttl), svid(&iad, "/ns/a/sa/b"));
+    let caller = svid_at(&iad, "/ns/a/sa/a", issued, ttl);
+    let callee = svid(&iad, "/ns/a/sa/b");
     handshake(
         &client(one_of(id(&iad, "/ns/a/sa/b")), &bundles, &caller),
         &server(&callee, &bundles),
@@ -172,7 +183,8 @@ fn a_token_holder_checks_the_fingerprint() {
 
 #[test]
 fn the_root_sent_with_an_svid_follows_a_rotation() {
-    let (old, new) = (ca("iad.mesh"), ca("iad.mesh"));
+    let old = ca("iad.mesh");
+    let new = ca("iad.mesh");
     let roots = vec![old.root_der().to_vec(), new.root_der().to_vec()];
     let bundles = store(&[]);
     bundles.set(TrustBundle::new(old.trust_domain().clone(), roots).unwrap()).unwrap();
@@ -201,7 +213,8 @@ fn the_root_sent_with_an_svid_follows_a_rotation() {
 #[test]
 fn a_revoked_client_gets_a_hint() {
     let iad = ca("iad.mesh");
-    let (caller, callee) = (svid(&iad, "/ns/a/sa/a"), svid(&iad, "/ns/a/sa/b"));
+    let caller = svid(&iad, "/ns/a/sa/a");
+    let callee = svid(&iad, "/ns/a/sa/b");
     let bundles = store(&[&iad]);
     let client = client(one_of(id(&iad, "/ns/a/sa/b")), &store(&[&iad]), &caller);
     let server = server(&callee, &bundles);
@@ -225,7 +238,8 @@ fn a_revoked_client_gets_a_hint() {
 
 #[test]
 fn an_operators_root_is_pinned_with_its_trust_domain() {
-    let (iad, phx) = (operators_ca("iad.mesh"), operators_ca("phx.mesh"));
+    let iad = operators_ca("iad.mesh");
+    let phx = operators_ca("phx.mesh");
     let gateway = svid(&iad, GATEWAY);
     let root = Some(iad.root_der().to_vec());
     let server =
@@ -273,7 +287,8 @@ fn a_client_without_svid_is_refused_where_one_is_required() {
 
 #[test]
 fn a_certificate_that_is_optional_is_still_verified() {
-    let (iad, phx) = (ca("iad.mesh"), ca("phx.mesh"));
+    let iad = ca("iad.mesh");
+    let phx = ca("phx.mesh");
     let rule = ServerRule::GatewayOf(iad.trust_domain().clone());
     let stranger = client(rule, &store(&[&iad]), &svid(&phx, "/ns/a/sa/a"));
     let bundles = store(&[&iad]);
@@ -286,9 +301,10 @@ fn a_certificate_that_is_optional_is_still_verified() {
 fn a_renewed_svid_is_used_by_the_next_handshake() {
     let iad = ca("iad.mesh");
     let bundles = store(&[&iad]);
-    let (caller, callee) = (svid(&iad, "/ns/a/sa/a"), svid(&iad, "/ns/a/sa/b"));
-    let (client, server) =
-        (client(one_of(id(&iad, "/ns/a/sa/b")), &bundles, &caller), server(&callee, &bundles));
+    let caller = svid(&iad, "/ns/a/sa/a");
+    let callee = svid(&iad, "/ns/a/sa/b");
+    let client = client(one_of(id(&iad, "/ns/a/sa/b")), &bundles, &caller);
+    let server = server(&callee, &bundles);
     let leaves = |pair: &Pair| {
         let leaf = |chain: Option<&[_]>| chain.unwrap().first().cloned().unwrap();
         (leaf(pair.server.peer_certificates()), leaf(pair.client.peer_certificates()))

@@ -29,7 +29,8 @@ pub(crate) fn operators_ca(trust_domain: &str) -> ClusterCa {
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
         (params, rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P384_SHA384).unwrap())
     };
-    let ((root, root_key), (signer, signer_key)) = (make("Root"), make("Mesh"));
+    let (root, root_key) = make("Root");
+    let (signer, signer_key) = make("Mesh");
     let root_der = root.self_signed(&root_key).unwrap();
     let signer = signer.signed_by(&signer_key, &Issuer::from_params(&root, &root_key)).unwrap();
     OperatorCa::from_pem(&(signer.pem() + &root_der.pem()), &signer_key.serialize_pem())

@@ -23,13 +23,15 @@ fn admin(ca: &ClusterCa) -> Arc<ServerConfig> {
 fn the_admin_api_is_trusted_by_name_and_bundle() {
     let iad = ca("iad.mesh");
     for ca in [&operators_ca("iad.mesh"), &iad] {
-        let (server, client) = (admin(ca), client_of(&ca.bundle()));
+        let server = admin(ca);
+        let client = client_of(&ca.bundle());
         for name in ["admin.iad.example", "127.0.0.1"] {
             let pair = Pair::named(name, &client, &server).run().unwrap();
             assert_eq!(pair.client.alpn_protocol(), Some(&b"http/1.1"[..]));
         }
     }
-    let (server, client) = (admin(&iad), client_of(&iad.bundle()));
+    let server = admin(&iad);
+    let client = client_of(&iad.bundle());
     let Err(Failed::Client(error)) = Pair::named("other.example", &client, &server).run() else {
         panic!("a wrong name was accepted")
     };

@@ -121,7 +121,8 @@ fn is_unreserved(b: u8) -> bool {
 
 fn normalize_segment(raw: &str) -> Result<String, RequestPathError> {
     let mut segment = String::with_capacity(raw.len());
-    let (mut rest, mut before) = (raw.as_bytes(), 0);
+    let mut rest = raw.as_bytes();
+    let mut before = 0;
     while let Some((&first, tail)) = rest.split_first() {
         let encoded = first == b'%';
         let byte =
@@ -200,7 +201,8 @@ impl PathPattern {
     /// trailing slash, or the encoding of reserved characters. Always true if
     /// [`PathPattern::matches`] is.
     pub fn matches_leniently(&self, path: &RequestPath) -> bool {
-        let (own, other) = (self.path.lenient_form(), path.lenient_form());
+        let own = self.path.lenient_form();
+        let other = path.lenient_form();
         other
             .strip_prefix(own)
             .is_some_and(|rest| rest.is_empty() || (self.below && rest[0] == b'/'))

@@ -57,7 +57,8 @@ impl AccountPattern {
         let Some((head, tail)) = account::hashed_ends(label) else {
             return Some(matches(&pattern, &account::name_of(label)));
         };
-        let (starts, ends) = (head.starts_with(prefix), tail.ends_with(suffix));
+        let starts = head.starts_with(prefix);
+        let ends = tail.ends_with(suffix);
         let is_certain = starts && ends;
         let is_possible = (starts || prefix.starts_with(head)) && (ends || suffix.ends_with(tail));
         (is_certain == is_possible).then_some(is_certain)

@@ -14,7 +14,8 @@ const PUBLISHED_KEY_FIELDS: [&str; 2] = ["jwksUri", "certificateAuthority"];
 pub(super) fn to_stored(mut document: Value, attestor: &Attestor) -> Value {
     let Some(kubernetes) = document.get_mut("kubernetes").and_then(Value::as_object_mut) else {
         let admission = |admission: &super::Admission| {
-            let (account, services) = (&admission.service_account, &admission.services);
+            let account = &admission.service_account;
+            let services = &admission.services;
             let mut known = json!({ "namespace": admission.namespace, "serviceAccount": account });
             if let (Some(known), Some(services)) = (known.as_object_mut(), services) {
                 known.insert("services".to_owned(), json!(services));

@@ -14,7 +14,8 @@ fn attestor(allow: &Value) -> Attestor {
 
 /// Whether `shop/web` may join, serve `web.shop`, serve `pay.shop` and serve `web.bank`.
 fn web(attestor: &Attestor) -> [bool; 4] {
-    let (shop, web) = ("shop".parse().unwrap(), "web".parse().unwrap());
+    let shop = "shop".parse().unwrap();
+    let web = "web".parse().unwrap();
     let serves = |service: &str| attestor.may_serve(&shop, &web, &service.parse().unwrap());
     [attestor.admits(&shop, &web), serves("web.shop"), serves("pay.shop"), serves("web.bank")]
 }

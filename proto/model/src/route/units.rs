@@ -133,7 +133,8 @@ impl FromStr for RouteDuration {
 
 /// Parses `text` to milliseconds. `None` if it is malformed or out of range.
 fn parse_millis(text: &str) -> Option<u32> {
-    let (mut rest, mut total) = (text, 0_u32);
+    let mut rest = text;
+    let mut total = 0_u32;
     while !rest.is_empty() {
         let digits = rest.find(|c: char| !c.is_ascii_digit())?;
         let number: u32 = rest.get(..digits).filter(|number| number.len() <= 8)?.parse().ok()?;

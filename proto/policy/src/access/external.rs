@@ -81,7 +81,8 @@ mod tests {
             (name, serde_json::from_value(policy).unwrap())
         };
         let policies: Vec<NamedPolicy> = policies.iter().enumerate().map(parse).collect();
-        let (named, service) = (named.parse().unwrap(), service.parse().unwrap());
+        let named = named.parse().unwrap();
+        let service = service.parse().unwrap();
         let policies = policies.iter().map(|(name, policy)| (name, policy));
         let rules = AccessRules::for_service(&service, policies, Arc::default());
         let port = PortKey::tcp(80);

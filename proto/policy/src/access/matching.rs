@@ -156,7 +156,8 @@ fn match_hosts(patterns: &[AccessHostPattern], hosts: &[&str]) -> Tristate {
 
 /// Methods are case-sensitive (RFC 9110 section 9.1), but some applications ignore case.
 fn match_method(name: &MethodName, method: &Method) -> Tristate {
-    let (name, method) = (name.as_str(), method.as_str());
+    let name = name.as_str();
+    let method = method.as_str();
     Tristate::of(name == method, || name.eq_ignore_ascii_case(method))
 }
 

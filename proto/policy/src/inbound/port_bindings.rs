@@ -23,7 +23,8 @@ impl PortBinding {
     /// Whether `other` belongs to another service and may reach the same socket. One that is
     /// reached over loopback may listen on every address.
     pub fn shares_port_with(&self, other: &Self) -> bool {
-        let (own, theirs) = (self.application.ip(), other.application.ip());
+        let own = self.application.ip();
+        let theirs = other.application.ip();
         self.application_port() == other.application_port()
             && self.service != other.service
             && (own == theirs || own.is_loopback() || theirs.is_loopback())

@@ -126,16 +126,16 @@ mod tests {
                 weighted_rendezvous(splitmix64(session_hash ^ salt), left, |id| (*id, 1)).unwrap()
             };
             let moved = (0..2000).filter(|session_hash| {
-                let (before, after) = (
-                    choose(*session_hash, None), choose(*session_hash, Some(gone))
-                );
+                let before = choose(*session_hash, None);
+                let after = choose(*session_hash, Some(gone));
                 assert!(
                     before == after || before == gone,
                     "{before} became {after} when {gone} left"
                 );
                 before != after
             });
-            let (moved, share) = (moved.count() as f64, 2000.0 / ids.len() as f64);
+            let moved = moved.count() as f64;
+            let share = 2000.0 / ids.len() as f64;
             // Allow six standard deviations.
             prop_assert!(
                 (moved - share).abs() < 6.0 * share.sqrt(),

@@ -118,7 +118,8 @@ mod tests {
 
     #[test]
     fn each_client_has_a_rate_of_its_own() {
-        let (start, mut limiter) = (Instant::now(), limiter(10, 5));
+        let start = Instant::now();
+        let mut limiter = limiter(10, 5);
         let mut passed = |number, at| {
             let attempts = (0..100).map(|_| limiter.try_acquire(&client(number), start + at));
             attempts.filter(Result::is_ok).count()
@@ -131,7 +132,8 @@ mod tests {
 
     #[test]
     fn idle_clients_are_evicted_without_affecting_limits() {
-        let (start, mut limiter) = (Instant::now(), limiter(1, 1));
+        let start = Instant::now();
+        let mut limiter = limiter(1, 1);
         for number in 0..100_000 {
             // Each client becomes idle one second after its request.
             let now = start + Duration::from_millis(20) * u32::try_from(number).unwrap();
@@ -143,7 +145,8 @@ mod tests {
 
     #[test]
     fn clients_beyond_the_cap_share_one_limit_per_trust_domain() {
-        let (start, mut limiter) = (Instant::now(), limiter(1, 2));
+        let start = Instant::now();
+        let mut limiter = limiter(1, 2);
         let passed = (0..2 * ClientLimiter::MAX)
             .filter(|n| limiter.try_acquire(&client(*n), start).is_ok())
             .count();

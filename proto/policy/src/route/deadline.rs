@@ -191,8 +191,8 @@ mod tests {
             (Some(100), None, Some(500), Some(100), Some(100), Some(20)),
         ];
         for (request, head_timeout, caller, response_timeout, first, later) in rows {
-            let (request, backend_request) =
-                (request.map(RouteDuration::millis), head_timeout.map(RouteDuration::millis));
+            let request = request.map(RouteDuration::millis);
+            let backend_request = head_timeout.map(RouteDuration::millis);
             let timeouts = RouteTimeouts { request, backend_request, backend_response: None };
             let deadline = Deadline::new(Some(timeouts), caller.map(ms), now);
             let of_try = |at| Some(deadline.for_response_head(at)?.saturating_duration_since(at));
@@ -262,8 +262,8 @@ mod tests {
             (None, Some(30), Some(50), 30),
         ];
         for (request, head_timeout, caller, least) in rows {
-            let (request, backend_request) =
-                (request.map(RouteDuration::millis), head_timeout.map(RouteDuration::millis));
+            let request = request.map(RouteDuration::millis);
+            let backend_request = head_timeout.map(RouteDuration::millis);
             let timeouts = RouteTimeouts { request, backend_request, backend_response: None };
             let deadline = Deadline::new(Some(timeouts), caller.map(ms), now);
             let blames = |took| deadline.is_backend_timeout(now, now + ms(took), ms(500));
@@ -306,7 +306,8 @@ mod tests {
 
     #[test]
     fn the_shortest_of_a_senders_timeouts_applies() {
-        let (grpc, kind) = (&HeaderName::from_static(GRPC_TIMEOUT), &http::header::CONTENT_TYPE);
+        let grpc = &HeaderName::from_static(GRPC_TIMEOUT);
+        let kind = &http::header::CONTENT_TYPE;
         let now = Duration::from_secs(1_700_000_000);
         let rows: [(&[(&HeaderName, &str)], _); 16] = [
             (&[], None),

@@ -133,7 +133,8 @@ impl RequestMatcher {
         request: &MatchInput<'_>,
         path: &RequestPath,
     ) -> bool {
-        let (lenient, own) = (path.lenient_form(), self.literal_path().trim_end_matches('/'));
+        let lenient = path.lenient_form();
+        let own = self.literal_path().trim_end_matches('/');
         let rest = lenient.split_at_checked(own.len());
         let rest = rest.filter(|(start, _)| start.eq_ignore_ascii_case(own.as_bytes()));
         let is_match = match &self.path {
@@ -202,7 +203,8 @@ fn grpc_path(method: &GrpcMethodMatch, compiler: &mut RouteCompiler) -> Option<P
                 // Validate each separately, so that one cannot break out of its group.
                 compiler.anchored_regex(pattern).map(|_| pattern.to_owned())
             };
-            let (service, method) = (part(service, compiler), part(method, compiler));
+            let service = part(service, compiler);
+            let method = part(method, compiler);
             PathMatcher::Pattern(
                 compiler.anchored_regex(&format!("/(?:{})/(?:{})", service?, method?))?,
             )

@@ -44,7 +44,8 @@ impl SessionToken {
     pub fn header(self, rule: &CompiledRule, is_secure: bool) -> Option<(HeaderName, HeaderValue)> {
         let spec = rule.spec().session_persistence.as_ref()?;
         let Self { backend, endpoint, issued_at } = self;
-        let (name, value) = (name(rule, spec), format!("{backend:x}-{endpoint:x}-{issued_at:x}"));
+        let name = name(rule, spec);
+        let value = format!("{backend:x}-{endpoint:x}-{issued_at:x}");
         if spec.r#type == SessionCarrier::Header {
             return name.parse().ok().zip(value.parse().ok());
         }

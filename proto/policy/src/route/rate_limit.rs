@@ -99,7 +99,8 @@ mod tests {
             let start = Instant::now();
             let mut limiter = limiter(per_second, burst);
             // Count in thousandths of a token, so that each millisecond adds a whole number.
-            let (mut tokens, mut ms) = (u64::from(burst) * 1000, 0);
+            let mut tokens = u64::from(burst) * 1000;
+            let mut ms = 0;
             for step in steps {
                 ms += step;
                 tokens = (tokens + step * u64::from(per_second)).min(u64::from(burst) * 1000);

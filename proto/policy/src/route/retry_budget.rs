@@ -102,7 +102,9 @@ mod tests {
         ) {
             let start = Instant::now();
             let mut budget = budget(percent, 0, start);
-            let (mut ms, mut requests, mut retries) = (0, 0_u64, 0_u64);
+            let mut ms = 0;
+            let mut requests = 0_u64;
+            let mut retries = 0_u64;
             for (step, sent, asked) in steps {
                 ms += step;
                 let now = start + Duration::from_millis(ms);
@@ -126,7 +128,8 @@ mod tests {
         ) {
             let start = Instant::now();
             let mut budget = budget(0, min, start);
-            let (mut ms, mut retries) = (0, 0_u64);
+            let mut ms = 0;
+            let mut retries = 0_u64;
             for step in steps {
                 ms += step;
                 for _ in 0..60 {

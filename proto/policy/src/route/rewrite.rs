@@ -85,7 +85,8 @@ impl HeaderEdits {
             };
             written.iter().filter_map(pair).collect()
         };
-        let (set, add) = (pairs(&modifier.set, compiler), pairs(&modifier.add, compiler));
+        let set = pairs(&modifier.set, compiler);
+        let add = pairs(&modifier.add, compiler);
         let remove =
             modifier.remove.iter().filter_map(|header| name(header.as_str(), compiler)).collect();
         Self { set, add, remove }

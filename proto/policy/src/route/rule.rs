@@ -80,7 +80,8 @@ impl CompiledRule {
         port: u16,
         compiler: &mut RouteCompiler,
     ) -> Self {
-        let (spec, place) = (spec_of(route, &id), format!("rules[{}].filters", id.index));
+        let spec = spec_of(route, &id);
+        let place = format!("rules[{}].filters", id.index);
         let mirrors = |mirrors: &[RequestMirror]| {
             mirrors
                 .iter()

@@ -64,7 +64,8 @@ mod tests {
         ) {
             let start = Instant::now();
             let mut window = SlidingWindow::new(Duration::from_secs(10), start);
-            let (mut ms, mut events) = (0, Vec::new());
+            let mut ms = 0;
+            let mut events = Vec::new();
             for (step, marked) in steps {
                 ms += step;
                 let now = start + Duration::from_millis(ms);

@@ -52,12 +52,14 @@ impl RouteTable {
         parts: &request::Parts,
         may: impl Fn(&RequestMatcher) -> bool,
     ) -> Option<MatchedRoute> {
-        let (request, host) = (MatchInput::new(parts), host_key(parts));
+        let request = MatchInput::new(parts);
+        let host = host_key(parts);
         let mut candidates =
             self.routes_for(&host).flat_map(|routes| routes.for_path(parts.uri.path()));
         let found = candidates
             .find(|candidate| may(&candidate.matcher) && candidate.matcher.matches(&request))?;
-        let (rule, prefix_len) = (Arc::clone(&found.rule), found.matcher.prefix_len());
+        let rule = Arc::clone(&found.rule);
+        let prefix_len = found.matcher.prefix_len();
         Some(MatchedRoute { rule, prefix_len, backend: None, cors_headers: Vec::new() })
     }
 

@@ -11,8 +11,9 @@ const CORPUS: &str = include_str!("requests.txt");
 fn forwarded(method: &str, target: &str) -> String {
     // A target that the `http` crate rejects never reaches the policy.
     let Ok(uri) = target.parse::<Uri>() else { return "bad-path".to_owned() };
-    let (method, headers, claims) =
-        (method.parse::<Method>().unwrap(), HeaderMap::new(), Claims::new());
+    let method = method.parse::<Method>().unwrap();
+    let headers = HeaderMap::new();
+    let claims = Claims::new();
     let request = AccessRequest::new(&method, &uri, &headers, &claims);
     match (request.path(), request.path_error()) {
         (Some(path), _) => path.to_string(),

@@ -54,14 +54,16 @@ fn generated_policies_decide_as_the_reference() {
     let seed = seed.unwrap_or_else(|| RandomState::new().hash_one(0));
     println!("ACCESS_SEED={seed}");
     let mut r = Random(seed);
-    let (mut outcomes, mut decided) = (Counts::new(), Counts::new());
+    let mut outcomes = Counts::new();
+    let mut decided = Counts::new();
     for _ in 0..SETS {
         let policies = r.policies();
         let rules = SERVICES.map(|service| (service, rules_of(service, &policies)));
         for _ in 0..REQUESTS / SETS {
             let plain = r.request();
             let (_, rules) = rules.iter().find(|(service, _)| *service == plain.service).unwrap();
-            let (found, expected) = (plain.decide(rules), naive::decide(&policies, &plain));
+            let found = plain.decide(rules);
+            let expected = naive::decide(&policies, &plain);
             assert_eq!(found, expected, "{plain:?}\n{}", json!(policies));
             let lets = |ruling: &AccessOutcome| matches!(name(ruling), "open" | "allowed");
             let refuses = lets(&expected.outcome)

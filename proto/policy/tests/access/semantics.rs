@@ -16,7 +16,8 @@ fn said(policies: &[Value]) -> (String, Option<String>) {
 
 #[test]
 fn the_decision_names_the_deciding_rule() {
-    let (allow, deny) = (json!([{ "action": "allow" }]), json!([{ "action": "deny" }]));
+    let allow = json!([{ "action": "allow" }]);
+    let deny = json!([{ "action": "deny" }]);
     let other =
         json!([{ "action": "deny", "from": [{ "cluster": "phx" }] }, { "action": "allow" }]);
     let enforce = |list: &Value| policy("enforce", list);

@@ -34,8 +34,10 @@ fn the_layout_is_fixed() {
 
 #[test]
 fn a_message_refers_to_its_own_stream_only_and_the_savings_are_counted() {
-    let (secret, counters) = (noise(1, 500), CompressionCounters::default());
-    let (mut own, mut other) = (Compressor::new(counters.clone()), Compressor::default());
+    let secret = noise(1, 500);
+    let counters = CompressionCounters::default();
+    let mut own = Compressor::new(counters.clone());
+    let mut other = Compressor::default();
     assert_eq!([encode(&mut own, &secret).len(), encode(&mut other, &secret).len()], [503; 2]);
     let repeated = encode(&mut own, &secret).len() as u64;
     assert!(repeated < 40, "{repeated}");
@@ -53,7 +55,8 @@ fn random_data_is_rarely_tried_and_compression_resumes_after_it() {
 
 #[test]
 fn a_large_stored_block_leaves_the_same_context_however_it_is_split() {
-    let (large, mut compressor) = (noise(1, 100_000), Compressor::default());
+    let large = noise(1, 100_000);
+    let mut compressor = Compressor::default();
     let context = &large[large.len() - HISTORY..];
     let messages = [&[&large[..]][..], &[&b"skipped"[..]; 8], &[context]].concat();
     let blocks: Vec<_> = messages.iter().flat_map(|data| encode(&mut compressor, data)).collect();

@@ -81,8 +81,10 @@ mod tests {
 
     #[test]
     fn new_connections_share_a_recent_bandwidth() {
-        let (paths, cluster) = (KnownPaths::default(), ClusterId::new(7).unwrap());
-        let (now, rtt) = (Instant::now(), Duration::from_millis(80));
+        let paths = KnownPaths::default();
+        let cluster = ClusterId::new(7).unwrap();
+        let now = Instant::now();
+        let rtt = Duration::from_millis(80);
         assert_eq!((paths.rtt(cluster), paths.entry(cluster).take_window(now, rtt)), (None, 0));
         let path = paths.entry(cluster);
         paths.suggest_rtt(cluster, Duration::MAX);

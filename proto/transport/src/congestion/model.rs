@@ -208,7 +208,8 @@ impl CongestionModel {
 
     /// Records a loss of packets, the newest of which was `sent` then. No bytes mean an ECN mark.
     pub(super) fn on_loss(&mut self, now: Instant, sent: Instant, bytes: u64) {
-        let (is_stale, window) = (sent < self.reduced_at, self.window());
+        let is_stale = sent < self.reduced_at;
+        let window = self.window();
         self.round.lost += bytes;
         let is_marked = bytes == 0 && !is_stale;
         if !self.loss.on_loss(bytes, is_stale, window, self.mtu) && !is_marked {
@@ -299,8 +300,8 @@ impl CongestionModel {
         // Follow most of a queue that others have built, or loss-based TCP would take the path.
         let base = self.base_rtt();
         let rtt = base + (recent_rtt.clamp(base, base * 2) - base) * 3 / 4;
-        let (steady, unqueued) =
-            (bytes_in(self.bandwidth(), rtt), bytes_in(self.bandwidth(), base));
+        let steady = bytes_in(self.bandwidth(), rtt);
+        let unqueued = bytes_in(self.bandwidth(), base);
         self.target = match next {
             CongestionPhase::Startup { .. } => self.target.max(steady),
             CongestionPhase::Probe { rounds_left: 0, .. } => self.target,

@@ -85,7 +85,9 @@ mod tests {
     #[test]
     fn a_long_outage_leaves_room_for_more_packets_except_for_a_few_probes() {
         let start = Instant::now();
-        let (mut allowance, mut before, mut probes) = (OutageAllowance::new(start), 0, Vec::new());
+        let mut allowance = OutageAllowance::new(start);
+        let mut before = 0;
+        let mut probes = Vec::new();
         assert_eq!(allowance.bytes(start + 10 * MS, MTU), 0);
         for millis in (50..20_000).step_by(50) {
             let now = start + millis * MS;

@@ -62,7 +62,8 @@ mod tests {
 
     #[test]
     fn the_window_follows_the_rate_and_survives_a_short_stall() {
-        let (start, rtt) = (Instant::now(), Duration::from_millis(80));
+        let start = Instant::now();
+        let rtt = Duration::from_millis(80);
         let mut demand = WindowDemand::new(start);
         assert_eq!(demand.sample(start + rtt / 2, 5_000, rtt), None);
         let mut at = |rounds, total| {

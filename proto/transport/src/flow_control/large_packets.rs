@@ -115,7 +115,8 @@ impl LargePackets {
     async fn send(&self, main: &FlowControl) -> Infallible {
         let mut delay = MIN_RETRY_DELAY;
         loop {
-            let (began, before) = (Instant::now(), packet_counts(&main.connection));
+            let began = Instant::now();
+            let before = packet_counts(&main.connection);
             main.demand.sampled.notified().await;
             let sample = packet_counts(&main.connection).since(before);
             if !suits_large_packets(sample, began.elapsed(), main.congestion.min_rtt()) {

@@ -263,7 +263,8 @@ impl StripeReader {
 
     /// Once per round trip, sets the window from the rate at which `total` bytes were read.
     fn adapt_window(&mut self, total: u64) {
-        let (flow_control, now) = (&self.flow_control, Instant::now());
+        let flow_control = &self.flow_control;
+        let now = Instant::now();
         let Some(sample) = self.demand.sample(now, total, flow_control.congestion.min_rtt()) else {
             return;
         };

@@ -109,7 +109,8 @@ pub(crate) struct StripeWriter {
 
 impl StripeWriter {
     pub(crate) fn new(flow_control: &Arc<FlowControl>, id: StreamId) -> Self {
-        let (stream, (stop, stopped)) = (u64::from(id), watch::channel(None));
+        let stream = u64::from(id);
+        let (stop, stopped) = watch::channel(None);
         let reservation = flow_control.budget.for_sending();
         let transfer = OutboundTransfer {
             limit: 0,

@@ -258,7 +258,8 @@ impl GsoMessage {
         if !gso_refused {
             return (0, self.segments as u64);
         }
-        let (mut sent_count, mut lost) = (0, 0);
+        let mut sent_count = 0;
+        let mut lost = 0;
         for part in &self.parts {
             // SAFETY: the part was made from a slice that the batch still borrows
             let run = unsafe {

@@ -41,7 +41,8 @@ impl<'data> SendBatch<'_, 'data> {
         run: &'data [u8],
         stride: usize,
     ) {
-        let (to, messages) = (to.into(), &mut self.queue.messages);
+        let to = to.into();
+        let messages = &mut self.queue.messages;
         let stride = stride.clamp(1, run.len().max(1));
         let mut rest = run;
         while !rest.is_empty() {

@@ -170,10 +170,8 @@ impl AsyncUdpSocket for LocalSocket {
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
         let to = canonical(transmit.destination);
-        let (exit, stride) = (
-            self.packets.exit.get(),
-            transmit.segment_size.unwrap_or(transmit.contents.len()).max(1),
-        );
+        let exit = self.packets.exit.get();
+        let stride = transmit.segment_size.unwrap_or(transmit.contents.len()).max(1);
         if let Some((scope, cluster)) = envelope_scope(to).zip(transit_cluster(to)) {
             exit.inspect(|exit| exit.send(scope, cluster, transmit.contents, stride));
             return Ok(());
@@ -259,7 +257,8 @@ mod tests {
 
     #[test]
     fn transit_packets_use_only_the_transit_exit() {
-        let (packets, sent) = (LocalPacketQueue::new(), Arc::new(Sent::default()));
+        let packets = LocalPacketQueue::new();
+        let sent = Arc::new(Sent::default());
         let own = socket(&packets, "127.0.0.1");
         let cluster = ClusterId::new(9).unwrap();
         own.try_send(&transmit(transit_addr(cluster), None)).unwrap();

@@ -56,7 +56,8 @@ pub(super) struct OpenBatch<'a> {
 impl OpenBatch<'_> {
     /// Adds the `count` datagrams that `write` appends. Sends the batch unless as many fit again.
     pub(super) fn push(&mut self, key: BatchKey, count: usize, write: impl FnOnce(&mut Vec<u8>)) {
-        let (size, limit) = (key.2, self.socket.batch_limit(key.2));
+        let size = key.2;
+        let limit = self.socket.batch_limit(key.2);
         let has_room =
             |bytes: &[u8]| bytes.len().is_multiple_of(size) && bytes.len() + count * size <= limit;
         if self.held.key != Some(key) || !has_room(&self.held.bytes) {
@@ -106,7 +107,8 @@ impl Inner {
         if !is_full && !self.is_holding() {
             return self.send_batch(transmit, to, size);
         }
-        let (mut batch, count) = (self.open_batch()?, contents.len().div_ceil(size));
+        let mut batch = self.open_batch()?;
+        let count = contents.len().div_ceil(size);
         batch.push((to, transmit.ecn, size), count, |bytes| bytes.extend_from_slice(contents));
         if !is_full {
             batch.flush();
@@ -150,7 +152,8 @@ impl Runtime for BatchingRuntime {
     }
 
     fn spawn(&self, mut task: Pin<Box<dyn Future<Output = ()> + Send>>) {
-        let (socket, mut waiter) = (Arc::clone(&self.0), WritableWaiter::default());
+        let socket = Arc::clone(&self.0);
+        let mut waiter = WritableWaiter::default();
         let mut backlog = BacklogReporter::new(&socket.backlog);
         spawn_in_place(poll_fn(move |cx| {
             let mut polled = task.as_mut().poll(cx);

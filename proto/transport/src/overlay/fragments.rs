@@ -41,7 +41,8 @@ impl ReceivedFragments {
     /// Turns a batch of fragments into packets, or else takes its fragments out.
     #[inline]
     pub(super) fn reassemble(&mut self, meta: &mut RecvMeta, batch: &mut [u8]) {
-        let (batch, stride) = (&mut batch[..meta.len], meta.stride.max(1));
+        let batch = &mut batch[..meta.len];
+        let stride = meta.stride.max(1);
         if !batch.chunks(stride).any(is_fragment) {
             return;
         }

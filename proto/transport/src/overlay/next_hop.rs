@@ -203,7 +203,8 @@ impl NextHop {
             let path = self.lock();
             (path.cookie(), path.is_unanswered())
         };
-        let (cluster, sender) = (attachment.cluster, attachment.workload.0);
+        let cluster = attachment.cluster;
+        let sender = attachment.workload.0;
         (
             Probe {
                 scope,
@@ -283,7 +284,8 @@ mod tests {
     #[test]
     fn a_single_small_packet_triggers_one_probe_and_a_second_one_more() {
         let hop = NextHop::new(NextHopKind::Gateway, "127.0.0.1:1".parse().unwrap());
-        let (start, fast) = (Instant::now(), ProbeTiming::default().fast);
+        let start = Instant::now();
+        let fast = ProbeTiming::default().fast;
         let probes = |step: u32| hop.update(|path| path.poll_probe(start + fast * step, false));
         assert_eq!((probes(0), probes(1)), (Some(1), None));
         assert!(hop.touch(1000, 50) && !hop.is_busy(1000));

@@ -48,7 +48,8 @@ mod tests {
 
     /// The milliseconds at which probes reach a gateway, if all are lost during `outage`.
     fn arrivals(is_idle: bool, outage: Range<u64>) -> Vec<u64> {
-        let (start, mut path) = (Instant::now(), PathState::new(ProbeTiming::default()));
+        let start = Instant::now();
+        let mut path = PathState::new(ProbeTiming::default());
         let arrives = |millis: &u64| {
             let now = start + Duration::from_millis(*millis);
             path.on_timeout(now);

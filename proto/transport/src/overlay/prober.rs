@@ -52,7 +52,8 @@ pub(super) async fn run(inner: Arc<Inner>, token: CancellationToken) {
 impl Inner {
     /// Handles all expired timers.
     fn probe_round(&self) -> ProberWait {
-        let (now, clock) = (Instant::now(), self.clock());
+        let now = Instant::now();
+        let clock = self.clock();
         self.kept().expire(now);
         let table = self.table.load();
         let mut wait = ProberWait { until: None, writable: false };
@@ -221,7 +222,8 @@ impl Inner {
         if !hop.is_direct() {
             self.gateway_changes.send_replace(());
         }
-        let (peer, addr) = (hop.peer_name(), canonical(hop.addr));
+        let peer = hop.peer_name();
+        let addr = canonical(hop.addr);
         match change {
             PathTransition::Alive => {
                 tracing::info!(%peer, %addr, "path is up: the peer responds to probes")

@@ -69,23 +69,27 @@ impl Inner {
     ) {
         let marked = usize::try_from(bytes).map(|bytes| bytes.next_multiple_of(datagram_size));
         let length = transmit.contents.len().min(marked.unwrap_or(usize::MAX));
-        let (ecn, contents) = (transmit.ecn, transmit.contents[..length].into());
+        let ecn = transmit.ecn;
+        let contents = transmit.contents[..length].into();
         self.kept().push(KeptTransmit { destination, ecn, datagram_size, contents, expires });
     }
 
     /// Sends the kept transmits again, and reports the failover. They stay kept, because a gateway
     /// may report a failover before this sidecar has noticed that its own next hop is dead.
     pub(super) fn on_failover(&self) {
-        let (now, table) = (Instant::now(), self.table.load());
+        let now = Instant::now();
+        let table = self.table.load();
         for kept in self.kept().queue.iter().filter(|kept| now < kept.expires) {
             let Some(hop) = table.select_hop(&kept.destination) else { continue };
-            let (contents, size) = (&kept.contents[..], kept.datagram_size);
+            let contents = &kept.contents[..];
+            let size = kept.datagram_size;
             let datagrams = contents.len().div_ceil(size) as u64;
             if !self.redundancy.try_take(contents.len(), now) {
                 self.metrics.redundancy_skipped.inc_by(datagrams);
                 continue;
             }
-            let (destination, ecn) = (hop.addr, kept.ecn);
+            let destination = hop.addr;
+            let ecn = kept.ecn;
             let copy = Transmit { destination, ecn, contents, segment_size: None, src_ip: None };
             self.count_cross_zone(hop, contents.len());
             let is_sent = match &hop.tunnel {
@@ -111,7 +115,8 @@ mod tests {
 
     #[test]
     fn kept_transmits_are_bounded_and_expire() {
-        let (mut kept, start) = (KeptTransmits::default(), Instant::now());
+        let mut kept = KeptTransmits::default();
+        let start = Instant::now();
         let at = |millis| start + Duration::from_millis(millis);
         for millis in 1..=100 {
             kept.push(KeptTransmit {

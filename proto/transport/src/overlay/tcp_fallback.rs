@@ -26,7 +26,8 @@ const MAX_TUNNELS: usize = 8;
 
 pub(super) async fn run(inner: &Arc<Inner>) -> Infallible {
     // the waits cannot fail, because `inner` owns the sender
-    let (mut udp_works, mut delay) = (inner.udp_works.subscribe(), FIRST_FALLBACK_AFTER);
+    let mut udp_works = inner.udp_works.subscribe();
+    let mut delay = FIRST_FALLBACK_AFTER;
     loop {
         if timeout(delay, udp_works.wait_for(|works| *works)).await.is_err() {
             let mut tunnels = JoinSet::new();

@@ -321,7 +321,8 @@ proptest! {
 
 #[test]
 fn a_not_ready_responder_is_draining_until_unresponsive() {
-    let (now, mut path) = (Instant::now(), PathState::new(ProbeTiming::default()));
+    let now = Instant::now();
+    let mut path = PathState::new(ProbeTiming::default());
     let answer = |path: &mut PathState, at: u64, state: ResponderState| {
         let seq = path.poll_probe(now + ms(at), true).unwrap();
         path.on_answer(now + ms(at), seq, state, 0, [1; 16]);

@@ -22,7 +22,8 @@ pub(super) struct CompressingWriter {
 
 impl CompressingWriter {
     pub(super) fn new(prefix: Option<Bytes>, counters: CompressionCounters) -> Self {
-        let (compressor, unwritten) = (Compressor::new(counters), Vec::from_iter(prefix));
+        let compressor = Compressor::new(counters);
+        let unwritten = Vec::from_iter(prefix);
         Self { compressor, input: Vec::new(), unwritten }
     }
 
@@ -124,7 +125,8 @@ impl DecompressingReader {
         stream: &mut StripedRecv,
         buffer: &mut [u8],
     ) -> Poll<Result<usize, ReadError>> {
-        let (mut next, mut count) = (ready!(self.poll_chunk(cx, stream, buffer.len()))?, 0);
+        let mut next = ready!(self.poll_chunk(cx, stream, buffer.len()))?;
+        let mut count = 0;
         while let Some(chunk) = next {
             buffer[count..][..chunk.len()].copy_from_slice(&chunk);
             count += chunk.len();

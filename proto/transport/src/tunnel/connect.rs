@@ -117,7 +117,8 @@ where
     F: Future<Output = Result<T, E>> + Send + 'static,
 {
     let mut targets = targets.into_iter().enumerate();
-    let (mut attempts, mut errors) = (JoinSet::new(), BTreeMap::new());
+    let mut attempts = JoinSet::new();
+    let mut errors = BTreeMap::new();
     loop {
         match targets.next() {
             Some((index, to)) => {

@@ -48,7 +48,8 @@ impl FirstContactSocket {
 
     /// The tunnel for a transmit, which is opened if its handshake is overdue.
     fn tunnel_for(&self, transmit: &Transmit<'_>) -> Option<Arc<Tunnel>> {
-        let (mut contacts, to) = (self.contacts(), transmit.destination);
+        let mut contacts = self.contacts();
+        let to = transmit.destination;
         if is_first_contact(transmit.contents) {
             contacts.retain(|_, contact| match contact {
                 FirstContact::Unanswered(since) => since.elapsed() < FORGET_AFTER,
@@ -70,8 +71,9 @@ impl FirstContactSocket {
 
     fn open(&self, to: SocketAddr) -> Arc<Tunnel> {
         let tunnel = Tunnel::new(&self.dialer.metrics);
-        let (running, dialer, inbox) =
-            (Arc::clone(&tunnel), self.dialer.clone(), self.inbox.clone());
+        let running = Arc::clone(&tunnel);
+        let dialer = self.dialer.clone();
+        let inbox = self.inbox.clone();
         tokio::spawn(async move {
             let error = match running.unless_closed(dialer.connect(&[to])).await {
                 Ok(stream) => running.run(stream, &inbox, || ()).await,

@@ -100,7 +100,8 @@ impl TunnelProxy {
 
     /// Records that a tunnel to the gateway at `addr` is being opened.
     pub(super) fn begin(&self, addr: SocketAddr) -> ProxyAttempt<'_> {
-        let (addr, (failure, receiver)) = (canonical(addr), watch::channel(None));
+        let addr = canonical(addr);
+        let (failure, receiver) = watch::channel(None);
         remember(&mut self.state().latest_attempts, addr, receiver);
         ProxyAttempt { proxy: self, addr, failure }
     }

@@ -241,7 +241,8 @@ mod tests {
         fn a_copy_that_follows_the_changes_equals_a_plain_map(
             writes in prop::collection::vec((0..300_u16, any::<[bool; 4]>()), 0..200),
         ) {
-            let (mut source, mut copy) = (AddressSummary::default(), AddressSummary::default());
+            let mut source = AddressSummary::default();
+            let mut copy = AddressSummary::default();
             let mut plain = BTreeMap::new();
             for (n, [meshed, closed, node, service]) in writes {
                 let flags = AddressFlags { meshed, closed, node, service };
@@ -261,7 +262,8 @@ mod tests {
 
     #[test]
     fn scattered_addresses_are_split_into_frames() {
-        let (mut source, mut copy) = (AddressSummary::default(), AddressSummary::default());
+        let mut source = AddressSummary::default();
+        let mut copy = AddressSummary::default();
         let flags = AddressFlags { meshed: true, closed: true, node: true, service: true };
         for n in 0..50_000_u128 {
             source.set(Ipv6Addr::from(u128::MAX - (n << 6)).into(), flags);

@@ -40,7 +40,8 @@ impl Reassembler {
         if self.partial.len() == MAX_PARTIAL_PACKETS {
             self.partial.pop_front();
         }
-        let (missing, bytes) = ((1 << packet.count()) - 1, vec![0; packet.length.into()]);
+        let missing = (1 << packet.count()) - 1;
+        let bytes = vec![0; packet.length.into()];
         self.partial.push_back(PartialPacket { packet, missing, bytes });
         self.partial.len() - 1
     }
@@ -58,8 +59,10 @@ impl Reassembler {
 /// a batch again: only the last one may be shorter.
 pub fn reassemble_in_place(batch: &mut [u8], stride: usize) -> Option<(FragmentedPacket, usize)> {
     let first = Fragment::parse(batch.get(..stride).unwrap_or(batch))?.packet;
-    let (mut datagrams, mut total) = (batch.chunks(stride).peekable(), 0usize);
-    let (length, payload_size) = (usize::from(first.length), first.payload_size());
+    let mut datagrams = batch.chunks(stride).peekable();
+    let mut total = 0usize;
+    let length = usize::from(first.length);
+    let payload_size = first.payload_size();
     while let Some(datagram) = datagrams.peek() {
         let packet = Fragment::parse(datagram)?.packet;
         let is_alike = (packet.datagram_size, packet.stride())

@@ -49,7 +49,8 @@ proptest! {
             (0..).zip(lengths).map(|(number, length)| split(number, length, size)).unzip();
         let mut fragments: Vec<_> = (0..).zip(fragments.concat()).collect();
         fragments.sort_by_key(|(at, _)| crate::cid::mix(seed ^ at));
-        let (mut reassembler, mut received) = (Reassembler::default(), Vec::new());
+        let mut reassembler = Reassembler::default();
+        let mut received = Vec::new();
         for (_, datagram) in &fragments {
             let header = PacketHeader::parse(datagram).unwrap();
             prop_assert_eq!((header.packet_type, header.dcid), (PacketType::Short, DESTINATION));
@@ -62,7 +63,8 @@ proptest! {
 
     #[test]
     fn only_a_complete_batch_is_reassembled_in_place(last in 1500u16..=31_196, lost in 0usize..24) {
-        let ((one, first), (two, second)) = (split(1, 31_196, 1452), split(2, last, 1452));
+        let (one, first) = split(1, 31_196, 1452);
+        let (two, second) = split(2, last, 1452);
         let mut datagrams = [first, second].concat();
         let mut batch = datagrams.concat();
         let (packet, total) = reassemble_in_place(&mut batch, 1452).unwrap();

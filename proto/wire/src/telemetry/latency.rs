@@ -82,7 +82,8 @@ impl LatencyHistogram {
     /// the 99th percentile is slow if one request in a hundred is.
     pub fn percentile(&self, percent: u8) -> Option<Duration> {
         let total = self.count();
-        let (rank, mut seen) = ((total * u64::from(percent) / 100 + 1).min(total), 0);
+        let rank = (total * u64::from(percent) / 100 + 1).min(total);
+        let mut seen = 0;
         self.buckets().find_map(|(latency, count)| {
             seen += count;
             (count > 0 && seen >= rank).then_some(latency)

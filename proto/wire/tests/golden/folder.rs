@@ -137,7 +137,8 @@ impl Golden {
             match fs::read_to_string(folder.join(file)) {
                 Ok(content) if content == sample.content() => None,
                 Ok(content) => {
-                    let (now, golden) = (sample.content(), content.trim_end());
+                    let now = sample.content();
+                    let golden = content.trim_end();
                     Some(format!("{file} differs\n  golden {golden}\n  now    {}", now.trim_end()))
                 }
                 Err(error) => Some(format!("{file}: {error}")),

@@ -11,7 +11,9 @@ pub(crate) fn messages() -> Examples<LinkMessage> {
     let handle = ServiceHandle(0x1122_3344_5566_7788);
     let instances = vec![WorkloadId(9), WorkloadId(u64::MAX)];
     let statements = crate::statements::statements(gateways());
-    let (id, profile, labels) = (statements[0].id, statements[2].clone(), parsed("site=a"));
+    let id = statements[0].id;
+    let profile = statements[2].clone();
+    let labels = parsed("site=a");
     let join = JoinFederation { token: [1; 8], proof: [2; 32], profile, labels, preview: true };
     let member_routes = MemberRoutes { wanted: vec![cluster_id(2)], offered: vec![cluster_id(3)] };
     Examples::of("link")

@@ -29,8 +29,9 @@ fn same<T: PartialEq + std::fmt::Debug>(read: &T, sample: &T) -> Result<(), Stri
 }
 
 fn cids() -> Vec<Sample> {
-    let (cluster, workload, tail) =
-        (cluster_id(0x0a_0b0c), WorkloadId(0x0102_0304_0506_0708), 0x99aa_bbcc_ddee_ff00);
+    let cluster = cluster_id(0x0a_0b0c);
+    let workload = WorkloadId(0x0102_0304_0506_0708);
+    let tail = 0x99aa_bbcc_ddee_ff00;
     let keys = CidKeys::new(cluster, [(Epoch(0x23), [0x5a; 16])]);
     let minted = keys.encode(workload, tail).unwrap();
     let tag = CidKey::new(Epoch(0x23), [0x5a; 16]).endpoint_tag(workload);

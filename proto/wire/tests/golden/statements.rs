@@ -14,7 +14,8 @@ pub(crate) fn statements(gateways: Vec<GatewayFacts>) -> Vec<Arc<SignedStatement
         let id = statement_id(&content).unwrap();
         Arc::new(SignedStatement { id, signature: [[3; 32], [4; 32]], content })
     };
-    let (name, labels) = (parsed("fleet"), parsed("env=prod"));
+    let name = parsed("fleet");
+    let labels = parsed("env=prod");
     let found = StatementBody::Found { name, cluster: facts("iad", 1), labels };
     let founding = sign(StatementId::default(), iad, found);
     let id = founding.id;

@@ -44,7 +44,9 @@ pub(crate) fn report() -> TrafficReport {
 
 pub(crate) fn details() -> TrafficDetails {
     let key = report().rows.remove(0).key;
-    let (side, service, name) = (key.side, key.service.clone(), "GET /pay/{id}".into());
+    let side = key.side;
+    let service = key.service.clone();
+    let name = "GET /pay/{id}".into();
     let waiting = WaitingRequests { count: 3, overdue: 2, oldest_ms: 9000 };
     TrafficDetails {
         peers: vec![PeerRow { key, waiting, host: "pay-0".into() }],

@@ -23,7 +23,8 @@ pub(crate) fn samples() -> Vec<Sample> {
     ];
     let pin = ClusterPin { roots: vec![[0xf0; 32], [0xf1; 32]], ..ClusterPin::from(&core()) };
     all.push(token("token.pin", pin));
-    let (name, federation) = (parsed("fleet"), causeway_model::federation::StatementId([9; 32]));
+    let name = parsed("fleet");
+    let federation = causeway_model::federation::StatementId([9; 32]);
     all.push(token("token.federation", FederationToken { core: core(), name, federation }));
     all.extend(proofs());
     all.extend(instances());

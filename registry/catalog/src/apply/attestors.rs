@@ -27,7 +27,8 @@ impl Catalog {
         let SpiffeRole::Workload { namespace, account } = admit.identity.role() else {
             return Err(CommandRefusal::IdentityNotAWorkload { identity: admit.identity.clone() });
         };
-        let (name, identity) = (admit.attestor.clone(), admit.identity.clone());
+        let name = admit.attestor.clone();
+        let identity = admit.identity.clone();
         if !attestor.admits(&namespace, &account) {
             return Err(CommandRefusal::NotAdmitted { identity, attestor: name });
         }

@@ -155,7 +155,8 @@ impl Catalog {
         context: CommandContext<'_>,
         c: &RemoveGateway,
     ) -> Result<CommandEffect, CommandRefusal> {
-        let (trust_domain, node) = (self.require_facts()?.trust_domain.clone(), c.node);
+        let trust_domain = self.require_facts()?.trust_domain.clone();
+        let node = c.node;
         self.check_not_removed(node)?;
         let existing = self.gateways.get(&node).ok_or(CommandRefusal::GatewayUnknown { node })?;
         let registry = |gateway: &GatewayFacts| gateway.role == GatewayRole::Gateway;

@@ -42,7 +42,9 @@ impl Catalog {
             let rule = format!("make 1 to {MAX_CHANGES} changes at once");
             return Err(CommandRefusal::invalid("changes", &c.changes.len().to_string(), &rule));
         }
-        let (mut done, mut refused, mut events) = (0, None, Vec::new());
+        let mut done = 0;
+        let mut refused = None;
+        let mut events = Vec::new();
         for change in &c.changes {
             let changed = self.change_if(context, change);
             self.record_audit(context, &change.clone().into(), changed.as_ref().err());

@@ -93,7 +93,8 @@ impl Catalog {
     ) -> Result<CommandEffect, CommandRefusal> {
         self.require_facts()?;
         let Some(record) = self.evacuations.get_mut(&c.scope) else { return Ok(done([])) };
-        let (percent, end) = (c.percent.min(100), record.final_percent());
+        let percent = c.percent.min(100);
+        let end = record.final_percent();
         let is_progress = percent.abs_diff(end) < record.percent.abs_diff(end);
         if record.generation != c.generation || !is_progress {
             return Ok(done([]));

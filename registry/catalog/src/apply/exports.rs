@@ -63,7 +63,8 @@ impl Catalog {
         if let Some(service) = self.by_handle.get(&c.handle) {
             return Err(CommandRefusal::HandleClash { handle: c.handle, service: service.clone() });
         }
-        let (service, handle) = (c.service.clone(), c.handle);
+        let service = c.service.clone();
+        let handle = c.handle;
         self.by_handle.insert(handle, service.clone());
         let exported =
             ExportRecord { service, handle, to: c.to.clone(), changed: context.revision };

@@ -136,7 +136,8 @@ impl Catalog {
         let unknown = || CommandRefusal::LinkUnknown { cluster: c.cluster.clone() };
         let link = self.links.get_mut(&c.cluster).ok_or_else(unknown)?;
         if c.peer_revision <= link.peer_revision {
-            let (cluster, have) = (c.cluster.clone(), link.peer_revision);
+            let cluster = c.cluster.clone();
+            let have = link.peer_revision;
             return Err(CommandRefusal::LinkPeerStale { cluster, have, asked: c.peer_revision });
         }
         check_roots(&c.roots)?;

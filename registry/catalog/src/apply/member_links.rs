@@ -95,7 +95,8 @@ impl Catalog {
         let mut events = Vec::new();
         for member in federation.roster.members() {
             let Some(old) = before.member(&member.id) else { continue };
-            let (relabeled, moved) = (old.labels != member.labels, old.profile != member.profile);
+            let relabeled = old.labels != member.labels;
+            let moved = old.profile != member.profile;
             if !relabeled && !moved {
                 continue;
             }

@@ -20,7 +20,8 @@ impl Catalog {
     ) -> Result<CommandEffect, CommandRefusal> {
         let revoked = self.revoked.values().map(|revoked| &revoked.revocation);
         let cluster = self.cluster.as_mut().ok_or(CommandRefusal::NotInitialised)?;
-        let (own, ca) = (&cluster.facts.trust_domain, &mut cluster.ca);
+        let own = &cluster.facts.trust_domain;
+        let ca = &mut cluster.ca;
         check_sealed(&c.sealed_key)?;
         check_chain(&c.chain)?;
         let mut roots = ca.roots.clone();

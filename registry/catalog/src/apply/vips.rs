@@ -12,8 +12,8 @@ impl Catalog {
     ) -> Result<CommandEffect, CommandRefusal> {
         self.require_facts()?;
         if c.names.is_empty() || c.names.len() > MAX_VIP_BATCH {
-            let (count, rule) =
-                (c.names.len().to_string(), format!("specify 1 to {MAX_VIP_BATCH} at a time"));
+            let count = c.names.len().to_string();
+            let rule = format!("specify 1 to {MAX_VIP_BATCH} at a time");
             return Err(CommandRefusal::invalid("number of names", &count, &rule));
         }
         let before = self.vips.len();

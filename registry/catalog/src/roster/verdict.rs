@@ -153,7 +153,8 @@ pub(super) fn cost(content: &Statement) -> usize {
 
 /// A full roster still ends memberships, unless the statement is larger than it needs to be.
 fn has_room(roster: &Roster, content: &Statement) -> bool {
-    let (subject, cost) = (content.subject(), cost(content));
+    let subject = content.subject();
+    let cost = cost(content);
     if cost == 0 || roster.spent + cost <= MAX_DECISIONS {
         return true;
     }

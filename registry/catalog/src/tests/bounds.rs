@@ -111,7 +111,8 @@ fn a_clusters_trust_bundle_is_limited_in_bytes() {
         let one = |n| Revocation { subject: RevokedSubject::Identity(name(n)), issued_before: NOW };
         (0..count).map(one).collect::<Vec<_>>()
     };
-    let (roots, each) = (update_peer("phx", 1).roots, revoked(1)[0].encoded_len());
+    let roots = update_peer("phx", 1).roots;
+    let each = revoked(1)[0].encoded_len();
     let most = (Revocation::MAX_TRUST_BYTES - trust_bundle_len(&roots, [])) / each;
     assert!(most < Revocation::MAX_PER_DOMAIN, "{most}");
     let refused = r.refuse(UpdateLinkPeer { revoked: revoked(most + 1), ..update_peer("phx", 1) });

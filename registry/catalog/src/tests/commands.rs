@@ -340,7 +340,8 @@ fn keys_rotate_each_in_its_own_epochs() {
 
 #[test]
 fn a_merge_rule_names_namespaces() {
-    let (shop, bank): (Label, Label) = (parsed("shop"), parsed("bank"));
+    let shop: Label = parsed("shop");
+    let bank: Label = parsed("bank");
     let only = MergeRule::Only([shop.clone()].into());
     let rows = [(MergeRule::None, false, false), (MergeRule::All, true, true), (only, true, false)];
     for (rule, in_shop, in_bank) in rows {

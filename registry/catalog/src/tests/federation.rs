@@ -66,7 +66,8 @@ pub(super) fn refusals() -> Vec<CommandRefusal> {
 
 #[test]
 fn a_link_follows_its_member() {
-    let (mut r, name) = (pair(), parsed("c2"));
+    let mut r = pair();
+    let name = parsed("c2");
     let roots =
         |r: &Replica| r.catalog.link_by_id(facts("c2", 2).id).map(|link| link.roots.concat());
     for (revision, root) in [(4, 5), (7, 7), (6, 7)] {
@@ -104,7 +105,8 @@ fn an_admitter_cannot_give_a_name_to_another_key() {
 #[test]
 fn a_pairwise_link_stays_and_has_labels_only_with_the_roots_of_the_member() {
     for root in [5, 6] {
-        let (mut r, name) = (pair(), parsed("c3"));
+        let mut r = pair();
+        let name = parsed("c3");
         r.ok(EstablishLink { roots: vec![vec![root]], ..link(None, facts("c3", 3)) });
         let before = r.catalog.link(&name).unwrap().clone();
         r.ok(join(&r, StatementCause::Received, id(3), 3));
@@ -119,7 +121,8 @@ fn a_pairwise_link_stays_and_has_labels_only_with_the_roots_of_the_member() {
 #[test]
 fn an_invitation_ends_with_its_uses_or_the_removal_of_a_user() {
     for (uses, reason) in [(1, "invite-used"), (5, "invite-revoked")] {
-        let (mut r, cause) = (pair(), StatementCause::Invite(invite_id(1)));
+        let mut r = pair();
+        let cause = StatementCause::Invite(invite_id(1));
         r.ok(invitation(uses));
         assert_eq!(r.refuse(link(Some(1), facts("c3", 3))).reason(), "invite-unknown");
         let taken = r.apply(join(&r, cause, id(3), 2)).outcome.unwrap_err();
@@ -137,7 +140,8 @@ fn a_member_cannot_undo_a_decision_by_using_its_invitation_again() {
         (RosterChange::Demote, false),
         (RosterChange::Relabel(parsed("quarantine=yes")), false),
     ] {
-        let (mut r, cause) = (pair(), StatementCause::Invite(invite_id(1)));
+        let mut r = pair();
+        let cause = StatementCause::Invite(invite_id(1));
         r.ok(invitation(5));
         r.ok(join(&r, cause, id(3), 3));
         decide(&mut r, id(3), change);

@@ -286,7 +286,8 @@ pub(super) fn admit(account: &str, services: &[&str]) -> AdmitWorkload {
 pub(super) fn route(name: &str, services: &[&str], to: &str) -> SetRoute {
     let parents: Vec<String> =
         services.iter().map(|service| format!(r#"{{ "name": "{service}" }}"#)).collect();
-    let (parents, to) = (parents.join(","), format!(r#"[{{ "name": "{to}" }}]"#));
+    let parents = parents.join(",");
+    let to = format!(r#"[{{ "name": "{to}" }}]"#);
     let text = format!(r#"{{ "parentRefs": [{parents}], "rules": [{{ "backendRefs": {to} }}] }}"#);
     SetRoute { name: parsed(name), route: Route::from_json(&text).unwrap().into() }
 }

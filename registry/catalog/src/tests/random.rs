@@ -247,7 +247,8 @@ fn told(before: &Catalog, after: &Catalog, events: &[CatalogEvent]) {
         has(CatalogEvent::TokensChanged)
     );
     for name in SERVICES.map(parsed::<ServiceName>) {
-        let (old, new) = (before.service(&name), after.service(&name));
+        let old = before.service(&name);
+        let new = after.service(&name);
         assert_eq!(old != new && new.is_some(), has(CatalogEvent::ServiceChanged(name.clone())));
         assert_eq!(old.is_some() && new.is_none(), has(CatalogEvent::ServiceRemoved(name.clone())));
         assert_eq!(
@@ -262,7 +263,8 @@ fn told(before: &Catalog, after: &Catalog, events: &[CatalogEvent]) {
                 .cloned()
                 .map(|link| LinkRecord { peer_revision: Revision(0), ..link })
         };
-        let (old, new) = (seen(before), seen(after));
+        let old = seen(before);
+        let new = seen(after);
         assert_eq!(old != new && new.is_some(), has(CatalogEvent::LinkChanged(name.clone())));
         assert_eq!(old.is_some() && new.is_none(), has(CatalogEvent::LinkRemoved(name.clone())));
     }

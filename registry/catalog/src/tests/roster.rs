@@ -94,7 +94,8 @@ fn a_withdrawal_annuls_the_decisions_that_it_does_not_list() {
     for (change, left) in
         [(RosterChange::Remove, vec![1, 3]), (RosterChange::Demote, vec![1, 2, 3])]
     {
-        let (mut here, mut there) = (three(), three());
+        let mut here = three();
+        let mut there = three();
         decide(&mut here, 1, 2, change);
         decide(&mut there, 2, 4, admission(4));
         decide(&mut there, 2, 4, RosterChange::Promote);
@@ -113,7 +114,8 @@ fn a_withdrawal_annuls_the_decisions_that_it_does_not_list() {
 
 #[test]
 fn of_two_admitters_that_remove_each_other_the_first_counts_and_the_other_is_shown() {
-    let (mut here, mut there) = (three(), three());
+    let mut here = three();
+    let mut there = three();
     decide(&mut here, 1, 2, RosterChange::Remove);
     decide(&mut there, 2, 1, RosterChange::Remove);
     exchange(&mut here, &mut there);
@@ -161,7 +163,8 @@ proptest! {
     fn rosters_converge_and_no_removal_is_lost(
         steps in prop::collection::vec((1..4u8, 2..6u8, 0..8u8), 0..40),
     ) {
-        let (mut rosters, mut removed) = ([three(), three(), three()], Vec::new());
+        let mut rosters = [three(), three(), three()];
+        let mut removed = Vec::new();
         let sync = |rosters: &mut [Roster; 3], pair: [usize; 2]| {
             if let Ok([a, b]) = rosters.get_disjoint_mut(pair) {
                 exchange(a, b);

@@ -78,7 +78,8 @@ fn new_route_fields_require_support_by_every_member() {
             "rules":[{"rateLimit":{"requestsPerSecond":5PER}}]}"#;
         Arc::new(Route::from_json(&text.replace("PER", per)).unwrap())
     };
-    let (plain, counting) = (limited(""), limited(r#","per":"client""#));
+    let plain = limited("");
+    let counting = limited(r#","per":"client""#);
     let later = r#"{"parentRefs":[{"name":"web.shop","from":[{"namespace":"a"}]}],"rules":[{}]}"#;
     let later = Arc::new(Route::from_json(later).unwrap());
     let set = |route: &Arc<Route>| SetRoute { name: parsed("a.ops"), route: Arc::clone(route) };

@@ -248,7 +248,8 @@ fn the_second_change_with_the_same_precondition_is_refused() {
     let mut r = Replica::new();
     r.ok(token(1, "web", "web.shop", ""));
     r.ok(link(None, facts("phx", 2)));
-    let (service, cluster) = (parsed("web.shop"), parsed("phx"));
+    let service = parsed("web.shop");
+    let cluster = parsed("phx");
     let change = |was: &Precondition, change: ResourceChange| ChangeIf { was: was.clone(), change };
     let before = r.catalog.link_precondition(&cluster);
     // An update from the peer does not change the desired state, so the precondition still holds.

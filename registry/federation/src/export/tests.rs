@@ -139,7 +139,8 @@ fn a_peer_that_confirms_a_digest_gets_only_later_changes() {
     let mut exporter = Exporter::new(Epoch(1));
     exporter.set_exports(set(1..=2, 1));
     let mut cursor = ExportCursor::new(None);
-    let (now, digest) = (Instant::now(), exporter.digest());
+    let now = Instant::now();
+    let digest = exporter.digest();
     assert!(exporter.poll(now, &mut cursor).is_empty());
     exporter.set_exports(set(1..=3, 1));
     assert!(exporter.poll(now, &mut cursor).is_empty(), "nobody knows yet what the peer has");
@@ -190,12 +191,14 @@ fn incremental_updates_equal_a_full_replacement() {
             all.retain(|_, known| known.name != *name);
         }
         all.extend(news.iter().filter_map(|(_, new)| Some((new.as_ref()?.handle, new.clone()?))));
-        let (before, outcome) = (exporter.position(), exporter.update(news));
+        let before = exporter.position();
+        let outcome = exporter.update(news);
         let mut fresh = Exporter::new(Epoch(1));
         let left_out = fresh.set_exports(all.clone()).skipped;
         assert!(outcome.skipped.iter().all(|left| left_out.contains(left)), "{step:?}");
         assert_eq!(outcome.skipped.is_empty(), left_out.is_empty(), "{step:?}");
-        let (found, wanted) = (exporter.digest(), fresh.digest());
+        let found = exporter.digest();
+        let wanted = fresh.digest();
         assert_eq!((found.count, found.digest), (wanted.count, wanted.digest), "{step:?}");
         assert_eq!(exporter.names, fresh.names);
         assert_eq!(before.1.0 + outcome.changed as u64, exporter.position().1.0);

@@ -166,7 +166,8 @@ fn bytes_are_capped_too() {
 
 #[test]
 fn an_endless_snapshot_is_aborted_with_bounded_memory() {
-    let (now, mut importer) = (Instant::now(), Importer::new(rules(10)));
+    let now = Instant::now();
+    let mut importer = Importer::new(rules(10));
     let mut handle = 0;
     for index in 0..4096 {
         let offers = (0..8)

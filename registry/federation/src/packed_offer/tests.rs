@@ -64,7 +64,8 @@ proptest! {
 
     #[test]
     fn packed_bytes_sort_by_name(a in any_offer(), b in any_offer()) {
-        let (left, right) = (PackedOffer::new(&peer(), &a), PackedOffer::new(&peer(), &b));
+        let left = PackedOffer::new(&peer(), &a);
+        let right = PackedOffer::new(&peer(), &b);
         if a.name != b.name {
             prop_assert_eq!(left.bytes().cmp(right.bytes()), a.name.cmp(&b.name));
         }

@@ -168,7 +168,8 @@ impl LinkHealth {
 
     /// Handles a heartbeat from the peer's gateway `node`.
     pub fn handle_heartbeat(&mut self, now: Instant, node: NodeId, heartbeat: &Heartbeat) {
-        let (own, peer_gateway) = (self.own, self.peer_gateway(node));
+        let own = self.own;
+        let peer_gateway = self.peer_gateway(node);
         let Some(pair) = self.pairs.get_mut(&node) else { return };
         if pair.health.handle_heartbeat(now, heartbeat) {
             let report = PairReport {
@@ -186,7 +187,8 @@ impl LinkHealth {
 
     /// Handles reports from the peer. Reports on directions toward this cluster are ignored.
     pub fn handle_peer_reports(&mut self, now: Instant, reports: &[PairReport]) {
-        let (own, peer) = (self.own.cluster, self.peer);
+        let own = self.own.cluster;
+        let peer = self.peer;
         let peer_gateway =
             |report: &&PairReport| report.from.cluster == own && report.to.cluster == peer;
         reports
@@ -199,7 +201,8 @@ impl LinkHealth {
 
     /// Handles reports from a sibling.
     pub fn handle_sibling_reports(&mut self, now: Instant, reports: &[PairReport]) {
-        let (own, peer) = (self.own, self.peer);
+        let own = self.own;
+        let peer = self.peer;
         let between = |report: &&PairReport| {
             let clusters = (report.from.cluster, report.to.cluster);
             report.to != own && (clusters == (own.cluster, peer) || clusters == (peer, own.cluster))
@@ -243,7 +246,8 @@ impl LinkHealth {
 
     /// Freezes the idle time of gateways that report one-way loss, and unfreezes the others.
     fn update_frozen_idle(&mut self, now: Instant) {
-        let (own, peer) = (self.own, self.peer);
+        let own = self.own;
+        let peer = self.peer;
         for (node, pair) in &mut self.pairs {
             let report = self.stored.get(&(own, GatewayId { cluster: peer, node: *node }));
             let one_way = report.is_some_and(|report| {
@@ -438,10 +442,8 @@ fn combine_statuses(
     inbound: Option<ReceiveStatus>,
     outbound: Option<ReceiveStatus>,
 ) -> PairConnectivity {
-    let (to_us, to_them) = (
-        PairConnectivity::OneWay { from: theirs, to: ours },
-        PairConnectivity::OneWay { from: ours, to: theirs },
-    );
+    let to_us = PairConnectivity::OneWay { from: theirs, to: ours };
+    let to_them = PairConnectivity::OneWay { from: ours, to: theirs };
     match (inbound, outbound) {
         // contradictory, so break the tie the same way at both ends
         (Some(ReceiveStatus::OneWay), Some(ReceiveStatus::OneWay)) => {

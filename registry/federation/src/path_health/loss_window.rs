@@ -45,7 +45,8 @@ impl LossWindow {
         let (_, to, arrived_to) = self.0.back()?;
         let (_, from, arrived_from) =
             self.0.iter().find(|(at, ..)| is_recent(at)).or(self.0.back())?;
-        let (sent, arrived) = (to - from, arrived_to - arrived_from);
+        let sent = to - from;
+        let arrived = arrived_to - arrived_from;
         // one may still be in flight
         let missing = idle.min(WINDOW).as_millis() / HEARTBEAT_INTERVAL.as_millis();
         let missing = u64::try_from(missing).unwrap_or(0).saturating_sub(1);
@@ -83,7 +84,8 @@ mod tests {
 
     #[test]
     fn a_restarted_receiver_has_lost_nothing() {
-        let (now, mut window) = (Instant::now(), LossWindow::default());
+        let now = Instant::now();
+        let mut window = LossWindow::default();
         for (highest_seq, arrived) in [(500, 500), (0, 0), (502, 1), (503, 2)] {
             window.push(now, highest_seq, arrived);
         }

@@ -222,7 +222,8 @@ mod tests {
     /// arrive.
     fn run(seconds: u64, passes: impl Fn(bool, u64) -> bool) -> (PairHealth, PairHealth, Instant) {
         let start = Instant::now();
-        let (mut a, mut b) = (PairHealth::new(start), PairHealth::new(start));
+        let mut a = PairHealth::new(start);
+        let mut b = PairHealth::new(start);
         let mut queue: Vec<(Instant, bool, Heartbeat)> = Vec::new();
         let mut now = start;
         while now < start + Duration::from_secs(seconds) {

@@ -173,7 +173,8 @@ fn rows_of_a_gateway_that_died_earlier_do_not_return() {
 
 #[test]
 fn a_peer_restored_from_a_backup_replaces_its_exports() {
-    let (c, backup) = (NodeId(3), [(1, 1), (2, 2)]);
+    let c = NodeId(3);
+    let backup = [(1, 1), (2, 2)];
     let mut world = World::new();
     for node in [A, B] {
         world.open(node);

@@ -110,7 +110,8 @@ mod tests {
         let mut plans = vec![TransitPlan::default(); size];
         for _ in 0..3 {
             let plan = |own: usize| {
-                let (mut rib, mut up) = (TransitRib::new(id(own)), BTreeSet::new());
+                let mut rib = TransitRib::new(id(own));
+                let mut up = BTreeSet::new();
                 let mut reach = MemberReach::default();
                 for peer in (0..size).filter(|peer| *peer != own) {
                     reach.linked.insert(id(peer));

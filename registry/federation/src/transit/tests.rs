@@ -367,7 +367,8 @@ proptest! {
                 prop_assert_eq!(route.path.len(), distances[&index(to)]);
                 // Forward hop by hop, like a packet. Each cluster uses its own plan, and the next
                 // one must accept the origin.
-                let (mut at, mut steps) = (from, 0);
+                let mut at = from;
+                let mut steps = 0;
                 while World::id(at) != to {
                     let next = plans[at].routes[&to].next().unwrap();
                     prop_assert!(

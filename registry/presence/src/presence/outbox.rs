@@ -125,7 +125,9 @@ impl PresenceOutbox {
         if !self.up {
             return None;
         }
-        let (incarnation, version, digest) = (own.incarnation, own.version, own.digest);
+        let incarnation = own.incarnation;
+        let version = own.version;
+        let digest = own.digest;
         if std::mem::take(&mut self.hello) {
             return Some(PresenceMessage::Hello { incarnation, version, digest });
         }
@@ -161,7 +163,8 @@ impl PresenceOutbox {
         }
         let incarnation = own.incarnation;
         if let Some(snapshot) = &mut self.snapshot {
-            let (version, part) = (snapshot.version, snapshot.next_part);
+            let version = snapshot.version;
+            let part = snapshot.next_part;
             let (rows, last) = snapshot.take_part(max_rows);
             if last {
                 self.sent = version;
@@ -255,7 +258,8 @@ mod tests {
             ..PresenceConfig::default()
         };
         let mut own = LocalTable::new(Incarnation(1), &config);
-        let (mut outbox, now) = (PresenceOutbox::default(), Instant::now());
+        let mut outbox = PresenceOutbox::default();
+        let now = Instant::now();
         (1..=5).for_each(|w| drop(own.put(row(w, &[]))));
         outbox.open(&own);
         outbox.poll(now, &own, &TableReplica::new(NodeId(2)), &config);
@@ -311,8 +315,9 @@ mod tests {
     fn consecutive_changes_are_batched_before_messages_that_refer_to_them() {
         let config = PresenceConfig { max_rows_per_message: 3, ..PresenceConfig::default() };
         let mut own = LocalTable::new(Incarnation(1), &config);
-        let (mut outbox, start, replica) =
-            (PresenceOutbox::default(), Instant::now(), TableReplica::new(NodeId(2)));
+        let mut outbox = PresenceOutbox::default();
+        let start = Instant::now();
+        let replica = TableReplica::new(NodeId(2));
         outbox.open(&own);
         let poll = |outbox: &mut PresenceOutbox, own: &LocalTable, millis| {
             let now = start + Duration::from_millis(millis);

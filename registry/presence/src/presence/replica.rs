@@ -100,7 +100,8 @@ struct StagedSnapshot {
 
 impl StagedSnapshot {
     fn new(version: u64, now: Instant) -> Self {
-        let (rows, bad) = (BTreeMap::new(), BTreeSet::new());
+        let rows = BTreeMap::new();
+        let bad = BTreeSet::new();
         Self { version, parts: BTreeSet::new(), last_part: None, rows, bad, last_part_at: now }
     }
 
@@ -418,7 +419,8 @@ mod tests {
     }
 
     fn fixture() -> (TableReplica, PresenceView) {
-        let (mut replica, mut view) = (TableReplica::new(NodeId(2)), PresenceView::new(NodeId(1)));
+        let mut replica = TableReplica::new(NodeId(2));
+        let mut view = PresenceView::new(NodeId(1));
         replica.set_alive(true, &mut view);
         replica.fence(Incarnation(1), Instant::now(), &mut view);
         (replica, view)

@@ -115,7 +115,8 @@ fn probes_keep_a_detached_workload_alive() {
 #[test]
 fn health_changes_the_counts_of_that_service_only() {
     let start = Instant::now();
-    let (a_b, c_d): (ServiceName, ServiceName) = ("a.b".parse().unwrap(), "c.d".parse().unwrap());
+    let a_b: ServiceName = "a.b".parse().unwrap();
+    let c_d: ServiceName = "c.d".parse().unwrap();
     let mut core = core(A, start);
     core.handle_attach(start, row(1, &["a.b", "c.d"])).unwrap();
     events(&mut core);
@@ -135,7 +136,9 @@ fn health_changes_the_counts_of_that_service_only() {
 #[test]
 fn a_workload_that_moves_between_gateways_does_not_flap() {
     let start = Instant::now();
-    let (mut a, mut b, mut c) = (core(A, start), core(B, start), core(C, start));
+    let mut a = core(A, start);
+    let mut b = core(B, start);
+    let mut c = core(C, start);
     for core in [&mut a, &mut b, &mut c] {
         [A, B, C].into_iter().for_each(|peer| core.handle_peer_up(start, peer));
     }
@@ -364,7 +367,8 @@ fn a_workload_id_cannot_be_taken_over_by_another_identity() {
 #[test]
 fn twenty_thousand_workloads_sync_to_a_late_gateway() {
     let start = Instant::now();
-    let (mut a, mut b) = (core(A, start), core(B, start));
+    let mut a = core(A, start);
+    let mut b = core(B, start);
     for w in 0..20_000 {
         a.handle_attach(start, row(w, &["a.b"])).unwrap();
     }
@@ -402,7 +406,8 @@ fn limits_hold_for_local_workloads_and_for_siblings() {
 #[test]
 fn a_maximum_size_row_is_replicated_with_all_its_keys() {
     let start = Instant::now();
-    let (mut a, mut b) = (core(A, start), core(B, start));
+    let mut a = core(A, start);
+    let mut b = core(B, start);
     a.handle_peer_up(start, B);
     b.handle_peer_up(start, A);
     a.handle_attach(start, WorkloadRow { svid_key: [9; 32], ..crate::row::tests::largest(1) })
@@ -497,11 +502,12 @@ fn messages_are_sent_to_siblings_round_robin() {
 #[test]
 fn svid_keys_are_merged_across_gateways() {
     let start = Instant::now();
-    let (mut a, mut b) = (core(A, start), core(B, start));
+    let mut a = core(A, start);
+    let mut b = core(B, start);
     a.handle_peer_up(start, B);
     b.handle_peer_up(start, A);
-    let (w, at) =
-        (WorkloadId(1), |key: u8| WorkloadRow { svid_key: [key; 32], ..row(1, &["a.b"]) });
+    let w = WorkloadId(1);
+    let at = |key: u8| WorkloadRow { svid_key: [key; 32], ..row(1, &["a.b"]) };
     a.handle_attach(start, at(1)).unwrap();
     b.handle_attach(start, at(1)).unwrap();
     exchange(start, &mut [&mut a, &mut b]);

@@ -17,7 +17,8 @@ fn changed(name: &str) -> PresenceEvent {
 
 #[test]
 fn a_workload_on_two_gateways_is_one_endpoint_until_both_drop_it() {
-    let (mut view, w) = (PresenceView::new(NodeId(2)), WorkloadId(1));
+    let mut view = PresenceView::new(NodeId(2));
+    let w = WorkloadId(1);
     view.put(NodeId(1), shared(1, &["a.b"], true), true);
     assert_eq!(events(&mut view), [PresenceEvent::Up(w), changed("a.b")]);
     view.put(NodeId(2), shared(1, &["a.b"], true), true);
@@ -32,7 +33,8 @@ fn a_workload_on_two_gateways_is_one_endpoint_until_both_drop_it() {
 
 #[test]
 fn gateways_are_ranked_by_live_then_attached_then_local() {
-    let (mut view, w) = (PresenceView::new(NodeId(1)), WorkloadId(1));
+    let mut view = PresenceView::new(NodeId(1));
+    let w = WorkloadId(1);
     view.put(NodeId(1), shared(1, &[], false), true);
     view.put(NodeId(2), shared(1, &[], true), false);
     view.put(NodeId(3), shared(1, &[], true), true);
@@ -52,7 +54,8 @@ fn gateways_are_ranked_by_live_then_attached_then_local() {
 
 #[test]
 fn the_loss_of_the_only_other_path_is_reported_although_it_is_idle() {
-    let (mut view, w) = (PresenceView::new(NodeId(1)), WorkloadId(1));
+    let mut view = PresenceView::new(NodeId(1));
+    let w = WorkloadId(1);
     view.put(NodeId(1), shared(1, &[], true), true);
     view.put(NodeId(2), shared(1, &[], true), false);
     events(&mut view);

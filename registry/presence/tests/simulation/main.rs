@@ -147,7 +147,8 @@ fn a_short_partition_is_not_noticed_and_a_long_one_heals() {
 
 #[test]
 fn after_chaos_all_gateways_agree_within_ten_seconds() {
-    let (mut gaps, mut fenced) = (0, 0);
+    let mut gaps = 0;
+    let mut fenced = 0;
     each_seed(60, |seed| {
         let config = PresenceConfig {
             max_rows_per_message: 4,
@@ -179,7 +180,8 @@ fn after_chaos_all_gateways_agree_within_ten_seconds() {
 }
 
 fn disturb(world: &mut World) {
-    let (a, b) = (world.rng.below(world.size()) + 1, world.rng.below(world.size()) + 1);
+    let a = world.rng.below(world.size()) + 1;
+    let b = world.rng.below(world.size()) + 1;
     match world.rng.below(20) {
         0..4 => _ = world.birth(1 + a % 2),
         4..6 => with_any(world, World::die),
@@ -199,7 +201,8 @@ fn disturb(world: &mut World) {
         }
         18 => world.restart(NodeId(a)),
         _ => {
-            let (loss_percent, longest) = (world.rng.below(40), 1 + world.rng.below(400));
+            let loss_percent = world.rng.below(40);
+            let longest = 1 + world.rng.below(400);
             world.net =
                 Net { loss_percent, delay_ms: (0, longest), repeat_percent: world.rng.below(10) };
         }

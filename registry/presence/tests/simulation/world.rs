@@ -400,8 +400,8 @@ impl World {
             let peers: Vec<_> = gateway.core.peers().collect();
             let context =
                 format!("gateway {node} after {:?}, siblings {peers:?}", self.now - self.start);
-            let (said, truth): (Vec<_>, Vec<_>) =
-                (views.keys().collect(), self.workloads.keys().collect());
+            let said: Vec<_> = views.keys().collect();
+            let truth: Vec<_> = self.workloads.keys().collect();
             assert_eq!(said, truth, "{context}");
             assert!(
                 gateway.known.iter().eq(views.keys()),

@@ -96,8 +96,8 @@ impl<F: FnMut(&mut DatabaseContents, LogEntry) -> Option<DatabaseError>> Databas
         self.found.committed = self.ok_or_record(get(read_state, RecordKind::Committed));
         self.found.purged = self.ok_or_record(get(read_state, RecordKind::Purged));
         self.ok_or_record(get::<CommandSupport>(read_state, RecordKind::Commands));
-        let (head, catalog) =
-            (get(read_state, RecordKind::SnapshotMeta), get(read_state, RecordKind::Snapshot));
+        let head = get(read_state, RecordKind::SnapshotMeta);
+        let catalog = get(read_state, RecordKind::Snapshot);
         let apart = matches!((&head, &catalog), (Ok(Some(_)), Ok(None)) | (Ok(None), Ok(Some(_))));
         self.found.head = self.ok_or_record(head);
         self.found.catalog = self.ok_or_record(catalog);
@@ -114,7 +114,8 @@ impl<F: FnMut(&mut DatabaseContents, LogEntry) -> Option<DatabaseError>> Databas
         let mut expected = self.found.purged.map_or(0, |purged| purged.index.saturating_add(1));
         for row in transaction.open_table(LOG)?.iter()? {
             let (index, record) = row?;
-            let (index, what) = (index.value(), format!("log entry {}", index.value()));
+            let what = format!("log entry {}", index.value());
+            let index = index.value();
             if index != expected {
                 self.add(DatabaseError::damaged(
                     &*what,

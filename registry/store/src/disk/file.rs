@@ -185,7 +185,8 @@ mod tests {
     #[test]
     fn a_database_behind_a_symlink_is_neither_opened_nor_created() {
         let dir = tempfile::tempdir().unwrap();
-        let (other, path) = (dir.path().join("other"), path_in(dir.path()));
+        let other = dir.path().join("other");
+        let path = path_in(dir.path());
         std::os::unix::fs::symlink(&other, &path).unwrap();
         for _ in 0..2 {
             let opened = open_or_create(dir.path(), NodeId(1)).err().unwrap();
@@ -204,7 +205,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
         fs::write(&path, [1]).unwrap();
-        let (looks, other) = (File::open(&path).unwrap(), File::open(&path).unwrap());
+        let looks = File::open(&path).unwrap();
+        let other = File::open(&path).unwrap();
         assert!(!is_locked(&looks.try_clone().unwrap()));
         other.try_lock().unwrap();
         assert!(is_locked(&looks));

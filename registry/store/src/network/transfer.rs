@@ -35,7 +35,8 @@ impl RaftClient {
         request: RaftVoteRequest,
         leader: Option<StoredVote>,
     ) -> Result<RaftVoteReply, RaftCallError> {
-        let (term, timeout) = (request.ballot.term, self.shared.lease);
+        let term = request.ballot.term;
+        let timeout = self.shared.lease;
         if let Some(leader) = leader {
             let request = TransferRequest::Vote { request, leader };
             match self.call(RegistryMethod::Elect, term, &request, timeout).await {

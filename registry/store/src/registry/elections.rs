@@ -36,7 +36,8 @@ impl Registry {
     /// was the only voter then, it would elect itself next to the real leader.
     pub(super) fn enable_elections_when_voter(&self) {
         // weak, because the engine stops when the last handle is dropped
-        let (inner, owner) = (Arc::downgrade(&self.inner), self.owner());
+        let inner = Arc::downgrade(&self.inner);
+        let owner = self.owner();
         let mut metrics = self.inner.raft.metrics();
         tokio::spawn(async move {
             let promoted = metrics.wait_until(|metrics| {

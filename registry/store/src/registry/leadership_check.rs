@@ -84,7 +84,8 @@ impl Registry {
     }
 
     async fn send_heartbeat(&self, to: u64, heartbeat: &AppendRequest) -> Option<AppendOutcome> {
-        let (to, limit) = (NodeId(to), CONFIRM_TIMEOUT);
+        let to = NodeId(to);
+        let limit = CONFIRM_TIMEOUT;
         let body = encode(heartbeat).ok()?;
         let reply = self.inner.peers.call(to, RegistryMethod::Append, body, limit).await.ok()?;
         let reply: AppendReply = decode(&reply).ok()?;

@@ -74,7 +74,8 @@ impl Registry {
     /// The members as voter candidates; empty unless this node is the leader. A member is alive
     /// only if it responds to Raft calls, so one that refuses them with `wrong-disk` is not.
     pub(crate) fn candidates(&self) -> Vec<VoterCandidate> {
-        let (catalog, term) = (self.catalog(), self.term());
+        let catalog = self.catalog();
+        let term = self.term();
         let candidate = |(node, replication_lag): (NodeId, Option<u64>)| {
             let facts = catalog.gateway(node);
             let alive = self.is_responsive(node);

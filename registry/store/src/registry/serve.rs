@@ -73,7 +73,8 @@ impl Registry {
                 self.check_disk(disk)?;
                 self.check_is_leader(from)?;
                 self.pause_elections(from);
-                let (me, last) = (self.inner.node.0, last.map(Into::into));
+                let me = self.inner.node.0;
+                let last = last.map(Into::into);
                 let request = TransferLeaderRequest::new(leader.into(), me, last);
                 let started = raft.handle_transfer_leader(request).await;
                 let started = started.map_err(|_| self.stopped_error())?;

@@ -21,7 +21,8 @@ impl Registry {
         if self.metrics().current_leader != Some(leader.0) {
             return;
         }
-        let (guard, until) = (ElectionPauseGuard::new(self), Instant::now() + TRANSFER_TIMEOUT);
+        let guard = ElectionPauseGuard::new(self);
+        let until = Instant::now() + TRANSFER_TIMEOUT;
         tokio::spawn(async move {
             let _ = timeout_at(until, guard.0.wait_for_other_leader(leader)).await;
             drop(guard);

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_command_is_refused_until_every_member_supports_it() {
-    let (dirs, mesh) =
-        ([tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()], Arc::new(Mesh::default()));
+    let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
+    let mesh = Arc::new(Mesh::default());
     let known_to_all = later_command().body.number() - 1;
     let config = |node: usize| StoreConfig {
         known_to_all,

@@ -11,7 +11,8 @@ use std::sync::Arc;
 
 /// A backup of a small cluster, and its catalog.
 async fn taken() -> (Vec<u8>, Arc<Catalog>) {
-    let (dir, mesh) = (tempfile::tempdir().unwrap(), Arc::new(Mesh::default()));
+    let dir = tempfile::tempdir().unwrap();
+    let mesh = Arc::new(Mesh::default());
     let registry = mesh.open(dir.path(), 1).await;
     assert_eq!(registry.backup(), Err(StoreError::NotInitialised));
     registry.initialise(init()).await.unwrap();
@@ -40,7 +41,8 @@ async fn a_backup_describes_itself() {
 async fn a_restore_continues_after_every_issued_revision() {
     let (bytes, catalog) = taken().await;
     let backup = RegistryBackup::read(&bytes).unwrap();
-    let (dir, mesh) = (tempfile::tempdir().unwrap(), Arc::new(Mesh::default()));
+    let dir = tempfile::tempdir().unwrap();
+    let mesh = Arc::new(Mesh::default());
     let config = StoreConfig::new(dir.path(), NodeId(7));
     let taken = backup.created_at;
     let after = restore(&config, backup.clone(), backup.catalog.clone(), taken).unwrap();
@@ -82,7 +84,8 @@ async fn a_restore_continues_after_every_issued_revision() {
 async fn a_directory_in_use_is_left_alone() {
     let (bytes, _) = taken().await;
     let backup = RegistryBackup::read(&bytes).unwrap();
-    let (dir, mesh) = (tempfile::tempdir().unwrap(), Arc::new(Mesh::default()));
+    let dir = tempfile::tempdir().unwrap();
+    let mesh = Arc::new(Mesh::default());
     let registry = mesh.open(dir.path(), 1).await;
     let catalog = backup.catalog.clone();
     assert_eq!(
@@ -131,12 +134,14 @@ async fn every_damage_is_reported() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_later_restore_has_a_newer_revision() {
-    let (first, second) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let first = tempfile::tempdir().unwrap();
+    let second = tempfile::tempdir().unwrap();
     let backup = RegistryBackup::read(&taken().await.0).unwrap();
     let restored = |dir: &tempfile::TempDir, after: u64| {
         let config = StoreConfig::new(dir.path(), NodeId(9));
         restore(&config, backup.clone(), backup.catalog.clone(), backup.created_at + after).unwrap()
     };
-    let (early, late) = (restored(&first, 10), restored(&second, 70));
+    let early = restored(&first, 10);
+    let late = restored(&second, 70);
     assert_eq!(late.0 - early.0, 60_000, "more than the first one can have given out meanwhile");
 }

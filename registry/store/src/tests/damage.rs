@@ -13,7 +13,8 @@ use tempfile::TempDir;
 
 /// A closed database with a few changes.
 pub(super) async fn written() -> (TempDir, PathBuf) {
-    let (dir, mesh) = (tempfile::tempdir().unwrap(), Arc::new(Mesh::default()));
+    let dir = tempfile::tempdir().unwrap();
+    let mesh = Arc::new(Mesh::default());
     let config = StoreConfig {
         snapshot_every: 8,
         keep_entries: 2,
@@ -98,7 +99,8 @@ async fn any_bit_flip_is_refused_or_harmless() {
     let (bytes, whole) = settled(dir.path(), &path).await;
     // Skip pages that were never written, which make up most of the file.
     let used = |at: &usize| bytes[at / 4096 * 4096..].iter().take(4096).any(|byte| *byte != 0);
-    let (mut refused, mut checked) = (0, 0);
+    let mut refused = 0;
+    let mut checked = 0;
     for at in (0..bytes.len()).step_by(3 * 64).filter(used) {
         let mut changed = bytes.clone();
         changed[at] ^= 1 << (at / 64 % 8);

@@ -47,7 +47,8 @@ async fn a_healthy_database_is_described_and_left_unchanged() {
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1, "nothing was put beside it");
     assert_eq!((report.bytes, report.node), (before.len() as u64, Some(NodeId(1))));
     assert_eq!(report.cluster, Some("iad".parse().unwrap()));
-    let (first, last) = (report.first.unwrap(), report.last.unwrap());
+    let first = report.first.unwrap();
+    let last = report.last.unwrap();
     assert_eq!(report.entries, last - first + 1);
     assert!(report.snapshot.is_some_and(|at| at.0 >= first && at.0 < last), "{report:?}");
     assert_eq!(report.vote, Some((1, NodeId(1))));
@@ -73,7 +74,8 @@ async fn a_healthy_database_is_described_and_left_unchanged() {
 
 #[tokio::test]
 async fn the_replayed_log_matches_the_state_machine() {
-    let (dir, mesh) = (tempfile::tempdir().unwrap(), Arc::new(Mesh::default()));
+    let dir = tempfile::tempdir().unwrap();
+    let mesh = Arc::new(Mesh::default());
     let config = StoreConfig {
         snapshot_every: 8,
         keep_entries: 6,
@@ -100,7 +102,8 @@ async fn the_replayed_log_matches_the_state_machine() {
 
 #[tokio::test]
 async fn a_database_in_use_is_reported() {
-    let (dir, mesh) = (tempfile::tempdir().unwrap(), Arc::new(Mesh::default()));
+    let dir = tempfile::tempdir().unwrap();
+    let mesh = Arc::new(Mesh::default());
     let registry = mesh.open(dir.path(), 1).await;
     registry.initialise(init()).await.unwrap();
     let report = examine(dir.path());
@@ -255,7 +258,8 @@ async fn a_snapshot_of_another_log_is_reported() {
 /// VIP allocations are not in the audit log, which is used to compare a snapshot with the Raft log.
 #[tokio::test]
 async fn vips_are_kept_and_not_reported_as_corruption() {
-    let (dir, mesh) = (tempfile::tempdir().unwrap(), Arc::new(Mesh::default()));
+    let dir = tempfile::tempdir().unwrap();
+    let mesh = Arc::new(Mesh::default());
     let config = StoreConfig {
         snapshot_every: 8,
         keep_entries: 6,

@@ -28,12 +28,15 @@ struct Written {
 
 impl Writer {
     fn start(registry: &Registry) -> Self {
-        let (registry, stop) = (registry.clone(), Arc::<AtomicBool>::default());
-        let (acknowledged, seen) = (Arc::new(AtomicU16::new(0)), stop.clone());
+        let registry = registry.clone();
+        let stop = Arc::<AtomicBool>::default();
+        let acknowledged = Arc::new(AtomicU16::new(0));
+        let seen = stop.clone();
         let count = acknowledged.clone();
         let task = tokio::spawn(async move {
             let mut written = Written { acknowledged: Vec::new(), failed: 0, gap: Duration::ZERO };
-            let (mut number, mut last) = (1000, Instant::now());
+            let mut number = 1000;
+            let mut last = Instant::now();
             while !seen.load(Ordering::Relaxed) {
                 number += 1;
                 match registry.propose(set_port(number)).await {

@@ -215,7 +215,8 @@ async fn a_long_backlog_is_sent_in_calls_of_bounded_size() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn learners_join_by_themselves_and_leave() {
     let group = Group::new().await;
-    let (one, two) = (&group.nodes[0], &group.nodes[1]);
+    let one = &group.nodes[0];
+    let two = &group.nodes[1];
     two.add_learner(NodeId(3)).await.unwrap();
     two.remove_member(NodeId(3)).await.unwrap();
     until("node 3 is out", || one.status().learners == [NodeId(2)]).await;

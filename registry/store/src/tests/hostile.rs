@@ -29,7 +29,8 @@ const METHODS: [RegistryMethod; 7] = [
 ];
 
 async fn node() -> (TempDir, Arc<Mesh>, Registry) {
-    let (dir, mesh) = (tempfile::tempdir().unwrap(), Arc::new(Mesh::default()));
+    let dir = tempfile::tempdir().unwrap();
+    let mesh = Arc::new(Mesh::default());
     let registry = mesh.open(dir.path(), 1).await;
     registry.initialise(init()).await.unwrap();
     (dir, mesh, registry)
@@ -145,8 +146,8 @@ async fn a_replaced_leader_is_ignored() {
         encode(&append).unwrap()
     };
     let chunk = |ballot, done| {
-        let (head, data) =
-            ((&SnapshotMeta::default()).into(), Bytes::from_static(b"the beginning of one"));
+        let head = (&SnapshotMeta::default()).into();
+        let data = Bytes::from_static(b"the beginning of one");
         encode(&SnapshotChunk { disk: None, ballot, head, offset: 0, data, done }).unwrap()
     };
     let call = async |method, body| registry.handle_call(NodeId(2), method, body).await.unwrap();

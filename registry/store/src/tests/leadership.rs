@@ -25,7 +25,8 @@ async fn add_as_leader(registry: &Registry) -> Result<(), LeaderError> {
 async fn an_idle_leader_calls_a_member_about_nine_times_per_second() {
     let group = Voters::alone(2).await;
     let calls = || *group.mesh.calls.lock().unwrap();
-    let (started, goal) = (Instant::now(), calls() + 30);
+    let started = Instant::now();
+    let goal = calls() + 30;
     until("heartbeats are sent", || calls() >= goal).await;
     // Some of the calls may still belong to the last commit.
     assert!(started.elapsed() > Duration::from_millis(2500), "{:?}", started.elapsed());
@@ -88,7 +89,8 @@ async fn log_of_only_voter(registry: &Registry, is_lost: bool) -> [LogEntry; 1] 
 #[tokio::test]
 async fn the_only_voter_takes_over_unless_the_vote_belongs_to_a_lost_disk() {
     for is_lost in [false, true] {
-        let (dir, mesh) = (tempfile::tempdir().unwrap(), Arc::new(Mesh::default()));
+        let dir = tempfile::tempdir().unwrap();
+        let mesh = Arc::new(Mesh::default());
         let timing = RaftTiming::with_election_timeout(SOON);
         let config = StoreConfig { timing, ..StoreConfig::new(dir.path(), NodeId(1)) };
         let registry = mesh.open_with(config).await.unwrap();
@@ -106,7 +108,8 @@ async fn the_only_voter_takes_over_unless_the_vote_belongs_to_a_lost_disk() {
 #[tokio::test(start_paused = true)]
 async fn a_stalled_replay_does_not_use_the_vote_of_a_lost_disk() {
     for (is_lost, restarts) in [(false, false), (false, true), (true, false), (true, true)] {
-        let (dir, mesh) = (tempfile::tempdir().unwrap(), Arc::new(Mesh::default()));
+        let dir = tempfile::tempdir().unwrap();
+        let mesh = Arc::new(Mesh::default());
         let config = StoreConfig::new(dir.path(), NodeId(1));
         let mut registry = mesh.open_with(config.clone()).await.unwrap();
         replicate(&registry, &log_of_only_voter(&registry, is_lost).await).await;

@@ -61,7 +61,8 @@ impl RaftTransport for Port {
         timeout: Duration,
     ) -> RaftCallFuture {
         assert!(body.len() <= MAX_BODY, "{method:?} of {} bytes", body.len());
-        let (from, mesh) = (self.from, self.mesh.clone());
+        let from = self.from;
+        let mesh = self.mesh.clone();
         Box::pin(async move {
             *mesh.calls.lock().unwrap() += 1;
             mesh.seen.lock().unwrap().insert((from, method));

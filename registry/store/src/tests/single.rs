@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 
 #[tokio::test]
 async fn state_survives_a_restart() {
-    let (dir, mesh) = (tempfile::tempdir().unwrap(), Arc::new(Mesh::default()));
+    let dir = tempfile::tempdir().unwrap();
+    let mesh = Arc::new(Mesh::default());
     let registry = mesh.open(dir.path(), 1).await;
     assert!(!registry.is_initialised());
     assert_eq!(registry.propose(set_port(2)).await, Err(ProposeError::NotInitialised));
@@ -38,7 +39,8 @@ async fn state_survives_a_restart() {
 
 #[tokio::test]
 async fn the_catalog_decides_and_watchers_are_notified() {
-    let (dir, mesh) = (tempfile::tempdir().unwrap(), Arc::new(Mesh::default()));
+    let dir = tempfile::tempdir().unwrap();
+    let mesh = Arc::new(Mesh::default());
     let registry = mesh.open(dir.path(), 1).await;
     let mut watch = registry.watch();
     let start = registry.initialise(init()).await.unwrap().revision;
@@ -65,7 +67,8 @@ async fn the_catalog_decides_and_watchers_are_notified() {
 
 #[tokio::test]
 async fn the_status_reports_the_leader() {
-    let (dir, mesh) = (tempfile::tempdir().unwrap(), Arc::new(Mesh::default()));
+    let dir = tempfile::tempdir().unwrap();
+    let mesh = Arc::new(Mesh::default());
     let registry = mesh.open(dir.path(), 1).await;
     assert_eq!(registry.status().role, RegistryRole::Learner);
     registry.initialise(init()).await.unwrap();
@@ -80,7 +83,8 @@ async fn the_status_reports_the_leader() {
 
 #[tokio::test]
 async fn a_command_that_is_too_large_never_enters_the_log() {
-    let (dir, mesh) = (tempfile::tempdir().unwrap(), Arc::new(Mesh::default()));
+    let dir = tempfile::tempdir().unwrap();
+    let mesh = Arc::new(Mesh::default());
     let registry = mesh.open(dir.path(), 1).await;
     registry.initialise(init()).await.unwrap();
     let before = registry.status().last_log;
@@ -92,7 +96,8 @@ async fn a_command_that_is_too_large_never_enters_the_log() {
 
 #[tokio::test]
 async fn a_compacted_log_is_restored_from_its_snapshot() {
-    let (dir, mesh) = (tempfile::tempdir().unwrap(), Arc::new(Mesh::default()));
+    let dir = tempfile::tempdir().unwrap();
+    let mesh = Arc::new(Mesh::default());
     let config = StoreConfig {
         snapshot_every: 10,
         keep_entries: 2,
@@ -114,7 +119,8 @@ async fn a_compacted_log_is_restored_from_its_snapshot() {
 
 #[tokio::test]
 async fn an_interrupted_initialization_is_completed() {
-    let (dir, mesh) = (tempfile::tempdir().unwrap(), Arc::new(Mesh::default()));
+    let dir = tempfile::tempdir().unwrap();
+    let mesh = Arc::new(Mesh::default());
     let registry = mesh.open(dir.path(), 1).await;
     registry.form_group_of_one().await;
     mesh.stop(1).await;
@@ -127,7 +133,8 @@ async fn an_interrupted_initialization_is_completed() {
 
 #[tokio::test]
 async fn the_file_is_private_and_bound_to_its_node() {
-    let (dir, mesh) = (tempfile::tempdir().unwrap(), Arc::new(Mesh::default()));
+    let dir = tempfile::tempdir().unwrap();
+    let mesh = Arc::new(Mesh::default());
     let path = dir.path().join("registry.redb");
     let registry = mesh.open(dir.path(), 1).await;
     let mode = || std::fs::metadata(&path).unwrap().permissions().mode() & 0o777;
@@ -149,7 +156,8 @@ async fn the_file_is_private_and_bound_to_its_node() {
 
 #[tokio::test]
 async fn dropping_a_registry_without_shutdown_releases_its_file() {
-    let (dir, mesh) = (tempfile::tempdir().unwrap(), Arc::new(Mesh::default()));
+    let dir = tempfile::tempdir().unwrap();
+    let mesh = Arc::new(Mesh::default());
     let open = || Registry::open(StoreConfig::new(dir.path(), NodeId(1)), mesh.port(1));
     let registry = open().await.unwrap();
     let done = registry.initialise(init()).await.unwrap();
@@ -170,7 +178,8 @@ async fn dropping_a_registry_without_shutdown_releases_its_file() {
 
 #[tokio::test]
 async fn invalid_settings_and_missing_directories_are_refused() {
-    let (dir, mesh) = (tempfile::tempdir().unwrap(), Arc::new(Mesh::default()));
+    let dir = tempfile::tempdir().unwrap();
+    let mesh = Arc::new(Mesh::default());
     let any = mesh.open_with(StoreConfig::new(dir.path(), NodeId::ANY)).await.err().unwrap();
     assert_eq!(any.reason(), "config");
     let mut config = StoreConfig::new(dir.path(), NodeId(1));
@@ -186,7 +195,8 @@ async fn invalid_settings_and_missing_directories_are_refused() {
 fn a_cluster_is_created_although_each_disk_access_stalls_for_six_seconds() {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     runtime.enable_all().max_blocking_threads(1).build().unwrap().block_on(async {
-        let (dir, mesh) = (tempfile::tempdir().unwrap(), Arc::new(Mesh::default()));
+        let dir = tempfile::tempdir().unwrap();
+        let mesh = Arc::new(Mesh::default());
         let registry = mesh.open(dir.path(), 1).await;
         tokio::time::pause();
         let stall = async {

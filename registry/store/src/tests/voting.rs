@@ -89,7 +89,8 @@ impl Voters {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn learners_become_voters_and_back() {
     let group = Voters::alone(5).await;
-    let (one, four) = (group.node(1), group.node(4));
+    let one = group.node(1);
+    let four = group.node(4);
     let chosen = choose_voters(&one.voters(), &one.candidates()).unwrap();
     assert_eq!(chosen, ids(&[1, 2, 3, 4, 5]));
     // The request goes to a learner.

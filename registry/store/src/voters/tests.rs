@@ -252,9 +252,8 @@ proptest! {
         let go = |node: &&NodeId| alive(node) && !find(&candidates, **node).is_some_and(
             VoterCandidate::may_keep_vote
         );
-        let (living, going) = (
-            current.iter().filter(alive).count(), current.iter().filter(go).count()
-        );
+        let living = current.iter().filter(alive).count();
+        let going = current.iter().filter(go).count();
         // One step is enough, unless a majority must leave or the group size is not 1, 3 or 5.
         if matches!(current.len(), 1 | 3 | 5) && going <= living / 2 {
             prop_assert_eq!(choose_voters(&first, &candidates), None, "after {:?}", first);
@@ -275,7 +274,8 @@ proptest! {
         let pick = |index: prop::sample::Index| current.iter().copied().nth(
             index.index(current.len())
         ).unwrap();
-        let (gone, leader) = (pick(gone), pick(leader));
+        let gone = pick(gone);
+        let leader = pick(leader);
         match voters_after_removal(&current, gone, leader, &candidates) {
             None => prop_assert!(current.len() == 1),
             Some(next) => {

@@ -468,7 +468,8 @@ fn attestors() -> Vec<Named> {
 
 fn evacuations() -> [Named; 3] {
     let scope = || EvacuationScope { cluster: parsed("iad"), zone: Some("AD-1".into()) };
-    let (phx, generation) = (facts("phx", 2).id, Revision(300));
+    let phx = facts("phx", 2).id;
+    let generation = Revision(300);
     let callers = vec![(phx, 20)].try_into().unwrap();
     let service = ServiceBaseline { service: parsed("payments.shop"), highest: 300, callers };
     let services = vec![service].try_into().unwrap();

@@ -6,16 +6,20 @@ use causeway_model::{GatewayRole, Revision};
 
 pub(crate) fn commands() -> Vec<(&'static str, Command)> {
     let all = crate::statements::statements(vec![gateway(1, GatewayRole::Gateway)]);
-    let (own, founding) = (all[0].content.signer, all[0].clone());
+    let own = all[0].content.signer;
+    let founding = all[0].clone();
     let statements = all[1..6].iter().map(|statement| VerifiedStatement {
         statement: statement.clone(),
         link_key: statement.content.profile().map(|_| LinkKey([1; 32])),
     });
-    let (id, verifier) = (InviteId([8; 8]), [2; 32].into());
+    let id = InviteId([8; 8]);
+    let verifier = [2; 32].into();
     let invite = CreateInvite { id, verifier, for_cluster: None, expires_at: 1_700_000_900 };
-    let (labels, own_labels) = (parsed("env=test"), ["site".to_owned()].into());
+    let labels = parsed("env=test");
+    let own_labels = ["site".to_owned()].into();
     let terms = AdmissionTerms { uses: 3, admitter: true, labels, own_labels };
-    let (statements, cause) = (statements.collect(), StatementCause::Invite(id));
+    let statements = statements.collect();
+    let cause = StatementCause::Invite(id);
     let refused = [parsed("fra")].into();
     let named = [
         ("enter-federation", EnterFederation { own, founding, refused }.into()),

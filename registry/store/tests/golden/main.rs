@@ -79,7 +79,8 @@ fn catalog() -> Catalog {
 fn named() -> Catalog {
     let mut catalog = Catalog::new();
     let all = commands::all();
-    let (first, later) = (all.iter().take(2), commands::later());
+    let first = all.iter().take(2);
+    let later = commands::later();
     let name = later.iter().filter(|(name, _)| *name == "name-gateway");
     for (revision, (_, command)) in (1..).zip(first.chain(name)) {
         catalog.apply(Revision(revision), command).outcome.unwrap();

@@ -17,7 +17,8 @@ fn remaining(percent: u64, distance: u8) -> u64 {
     };
     let all = [candidate(0, 0), candidate(1, distance)];
     let mut balancer = Balancer::new(BalancerSettings::default(), 1.0);
-    let (mut now, mut count) = (Instant::now(), 0);
+    let mut now = Instant::now();
+    let mut count = 0;
     for call in 0..10_000_u64 {
         now += Duration::from_millis(400);
         let draw = |index: u64| splitmix64(4 * call + index) % 100;
@@ -35,7 +36,8 @@ fn remaining(percent: u64, distance: u8) -> u64 {
 #[test]
 fn load_leaves_in_proportion_to_the_ramp() {
     for percent in [0, 10, 30, 50, 80, 100] {
-        let (far, near) = (remaining(percent, 2), remaining(percent, 0));
+        let far = remaining(percent, 2);
+        let near = remaining(percent, 0);
         assert!(far.abs_diff(100 - percent) <= 2, "{far} at {percent}");
         assert!(near.abs_diff((100 - percent) / 2) <= 2, "{near} at {percent}");
     }

@@ -191,7 +191,8 @@ fn one_client_fails_back_in_small_steps() {
             now += ms(100);
             assert!(spread.step(&[load(REMOTE, 0.0), load(FARTHER, 10.0)], now)[1] > 1.0 - 1e-9);
         }
-        let (mut before, mut steps) = (0.0, 0);
+        let mut before = 0.0;
+        let mut steps = 0;
         while before < 1.0 - 1e-9 {
             now += ms(100);
             let shares = spread.step(&[load(REMOTE, 10.0), load(FARTHER, 10.0)], now);

@@ -46,7 +46,8 @@ fn long_lived_connections_are_spread_evenly() {
             world.wait(ms(2));
         }
         let held: Vec<u32> = (0..10).map(|key| world.balancer.in_flight(key)).collect();
-        let (least, most) = (held.iter().min().unwrap(), held.iter().max().unwrap());
+        let least = held.iter().min().unwrap();
+        let most = held.iter().max().unwrap();
         assert!(most <= &(least * 3), "seed {seed}: {held:?}");
         assert!(ratio(&world) <= 1.2, "seed {seed}: {:?}", world.counts(Duration::ZERO));
     }

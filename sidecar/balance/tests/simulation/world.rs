@@ -200,7 +200,8 @@ impl World {
     }
 
     fn attempt(&mut self, choice: BalancerChoice<u32>, held: Option<Duration>) -> bool {
-        let (server, began) = (self.servers[&choice.key], self.now);
+        let server = self.servers[&choice.key];
+        let began = self.now;
         let took = self.latency(server.latency);
         let (passes, fault) = match server.behavior {
             Behavior::Healthy => (took, None),

@@ -87,7 +87,9 @@ fn look_up(database: &str, name: &str) -> Option<u32> {
 fn default_gateway(lines: &str) -> Option<Ipv4Addr> {
     lines.lines().skip(1).find_map(|line| {
         let mut fields = line.split_whitespace().skip(1);
-        let (network, gateway, mask) = (fields.next()?, fields.next()?, fields.nth(4)?);
+        let network = fields.next()?;
+        let gateway = fields.next()?;
+        let mask = fields.nth(4)?;
         let number = |text| u32::from_str_radix(text, 16).ok();
         let is_default = number(network)? == 0 && number(mask)? == 0;
         let gateway = Ipv4Addr::from(number(gateway)?.to_ne_bytes());
@@ -100,7 +102,9 @@ fn default_gateway(lines: &str) -> Option<Ipv4Addr> {
 fn default_gateway_v6(lines: &str) -> Option<Ipv6Addr> {
     lines.lines().find_map(|line| {
         let mut fields = line.split_whitespace();
-        let (network, length, gateway) = (fields.next()?, fields.next()?, fields.nth(2)?);
+        let network = fields.next()?;
+        let length = fields.next()?;
+        let gateway = fields.nth(2)?;
         let number = |text| u128::from_str_radix(text, 16).ok();
         let is_default = number(network)? == 0 && number(length)? == 0;
         let gateway = Ipv6Addr::from(number(gateway)?);

@@ -176,8 +176,8 @@ struct CaptureFlagParser<'a> {
 
 impl CaptureFlagParser<'_> {
     fn config(&mut self, options: &CaptureOptions, mode: CaptureMode) -> CaptureConfig {
-        let (ipv4, ipv6) =
-            (options.ipv4.unwrap_or(true), options.ipv6.unwrap_or_else(|| self.host.has_ipv6()));
+        let ipv4 = options.ipv4.unwrap_or(true);
+        let ipv6 = options.ipv6.unwrap_or_else(|| self.host.has_ipv6());
         if !ipv4 && !ipv6 {
             self.reject("--ipv4", None, "at least one of IPv4 and IPv6 must be captured");
         }
@@ -376,7 +376,8 @@ impl CaptureFlagParser<'_> {
 
     /// Splits the served ports by protocol: `8080` and `8080/tcp`, `5353/udp`.
     fn served(&mut self, texts: &[String]) -> (PortRanges, PortRanges) {
-        let (mut tcp, mut udp) = (Vec::new(), Vec::new());
+        let mut tcp = Vec::new();
+        let mut udp = Vec::new();
         for text in texts {
             let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
             match (PortRanges::parse_range(ports), protocol) {
@@ -393,7 +394,8 @@ impl CaptureFlagParser<'_> {
     }
 
     fn networks(&mut self, flag: &str, texts: &[String]) -> IpNetworks {
-        let (mut v4, mut v6) = (Vec::new(), Vec::new());
+        let mut v4 = Vec::new();
+        let mut v6 = Vec::new();
         for text in texts {
             let network =
                 text.parse::<IpNet>().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));

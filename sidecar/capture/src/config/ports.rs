@@ -20,7 +20,8 @@ impl PortRanges {
         let port =
             |text: &str| text.trim().parse::<u16>().ok().filter(|&port| port != 0).ok_or_else(rule);
         let (first, last) = text.split_once('-').unwrap_or((text, text));
-        let (first, last) = (port(first)?, port(last)?);
+        let first = port(first)?;
+        let last = port(last)?;
         if first > last {
             return Err(format!("the range ends before it begins: write {last}-{first}"));
         }

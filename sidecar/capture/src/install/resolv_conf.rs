@@ -204,7 +204,8 @@ mod tests {
     #[test]
     fn a_link_stays_a_link_and_its_target_is_left_alone() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, target) = (dir.path().join("resolv.conf"), dir.path().join("stub.conf"));
+        let path = dir.path().join("resolv.conf");
+        let target = dir.path().join("stub.conf");
         fs::write(&target, ORIGINAL).unwrap();
         symlink("stub.conf", &path).unwrap();
         let conf = conf(&path, "127.0.0.1");

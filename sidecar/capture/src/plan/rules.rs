@@ -295,7 +295,8 @@ fn inclusions(chain: &mut NftChain, include: &IpNetworks) {
 fn datagrams(config: &CaptureConfig, redirect: &RedirectConfig) -> NftChain {
     let mut chain = NftChain::new("datagrams", "filter hook prerouting priority -150");
     for network in vip_networks(config) {
-        let (to, port) = (destination(&network), redirect.outbound_port);
+        let to = destination(&network);
+        let port = redirect.outbound_port;
         let socket = match network {
             IpNet::V4(_) => format!("ip to 127.0.0.1:{port}"),
             IpNet::V6(_) => format!("ip6 to [::1]:{port}"),

@@ -183,7 +183,8 @@ async fn exchange(
     for number in 0..BURST {
         application.send(&[&[round, number][..], &[7; 1398]].concat()).unwrap();
     }
-    let (mut count, mut calls) = (0, 0);
+    let mut count = 0;
+    let mut calls = 0;
     while count < BURST {
         tokio::time::timeout(Duration::from_secs(5), captured.recv(batch)).await.unwrap().unwrap();
         calls += 1;
@@ -226,7 +227,8 @@ fn rules_are_installed_reported_and_removed_idempotently() {
     assert_eq!(remove().unwrap(), Vec::<String>::new());
 
     let first = install(&config).unwrap();
-    let (rules, routes) = (said("nft list ruleset"), said("ip route show table local proto 243"));
+    let rules = said("nft list ruleset");
+    let routes = said("ip route show table local proto 243");
     assert!(first.removed.is_empty() && first.installed.len() == 3, "{first:?}");
     assert_eq!(install(&config).unwrap(), first);
     assert_eq!(

@@ -75,7 +75,8 @@ fn applications_that_bind_an_address_of_their_own_are_served() {
     install(&vip()).unwrap();
     for (vip, own) in [(VIPS[0], "10.77.0.1:0"), (VIPS[1], "[::1]:0"), (VIPS[0], "127.0.0.1:0")] {
         let listener = listen(vip);
-        let (vip, own): (SocketAddr, SocketAddr) = (vip.parse().unwrap(), own.parse().unwrap());
+        let vip: SocketAddr = vip.parse().unwrap();
+        let own: SocketAddr = own.parse().unwrap();
         let socket = Socket::new(Domain::for_address(own), Type::STREAM, None).unwrap();
         socket.bind(&own.into()).unwrap();
         let connected = socket.connect_timeout(&vip.into(), DEADLINE);

@@ -157,7 +157,8 @@ async fn resolve_all(
     endpoint: &BootstrapEndpoint,
     hosts: &[HostPort],
 ) -> (Vec<DialTarget>, DialFailures) {
-    let (mut targets, mut failed) = (Vec::new(), DialFailures::default());
+    let mut targets = Vec::new();
+    let mut failed = DialFailures::default();
     for host in hosts {
         let resolved = match host.socket_addr() {
             Some(addr) => Ok(vec![addr]),

@@ -145,13 +145,15 @@ impl Enroller {
             Some(svid) => svid_expired_error(&svid.current(), None),
             None => BootstrapError::NoToken { state_dir: None },
         })?;
-        let (roots, trust_domain) = (credential.pin().roots, self.expected.trust_domain.clone());
+        let roots = credential.pin().roots;
+        let trust_domain = self.expected.trust_domain.clone();
         let rule = ServerRule::Pinned { roots: roots.clone(), trust_domain };
         let dialed = self.dial(rule).await?;
         let outcome = self.join(&credential, &dialed).await;
         self.finish_attempt(&dialed, &outcome);
         let (cluster, issued) = outcome?;
-        let (key, domain) = (self.key.clone(), &self.expected.trust_domain);
+        let key = self.key.clone();
+        let domain = &self.expected.trust_domain;
         let verified =
             issued_svid::verify_issued(issued, key, domain, Some(&roots), SystemTime::now());
         let (svid, bundle) = verified.map_err(|cause| BootstrapError::InvalidSvid {
@@ -203,7 +205,8 @@ impl Enroller {
                     .await
             }
             JoinCredential::Platform(platform) => {
-                let (source, version) = (&platform.source, &stream.welcome.version);
+                let source = &platform.source;
+                let version = &stream.welcome.version;
                 check_evidence_support(source, version, &dialed.peer)?;
                 let bound_to = exporter(&dialed.connection, EXPORTER_LABEL, b"")?;
                 let evidence = source.evidence(&instance_challenge(&bound_to, &csr)).await?;
@@ -280,7 +283,8 @@ impl Enroller {
         match (dialed, &self.credential) {
             (Ok(dialed), _) => Ok(dialed),
             (Err(causes), Some(credential)) if pinned && causes.is_wrong_root() => {
-                let (with, command) = (credential.to_string(), credential.create_command());
+                let with = credential.to_string();
+                let command = credential.create_command();
                 Err(BootstrapError::WrongRoot { with, causes: causes.to_string(), command }.into())
             }
             (Err(causes), Some(credential)) if pinned && causes.is_wrong_domain() => {
@@ -307,7 +311,8 @@ impl Enroller {
         let opened = ControlStream::open(&dialed.connection, workload).await;
         let stream =
             opened.map_err(|error| classify_error(error, "accept the connection", dialed))?;
-        let (found, ours) = (&stream.welcome.cluster, unix_secs(SystemTime::now()));
+        let found = &stream.welcome.cluster;
+        let ours = unix_secs(SystemTime::now());
         if found.id != self.expected.id || found.trust_domain != self.expected.trust_domain {
             return Err(BootstrapError::WrongCluster {
                 peer: dialed.peer.clone(),
@@ -336,7 +341,8 @@ fn check_evidence_support(
     if gateway.protocol >= source.min_protocol() {
         return Ok(());
     }
-    let (release, method) = (&gateway.release, source.method());
+    let release = &gateway.release;
+    let method = source.method();
     Err(AttemptError::Retry(format!(
         "{peer}: release {release} does not support joining with {method}: upgrade the gateway, or \
          join with a token"
@@ -357,14 +363,16 @@ fn classify_error(
     let peer = dialed.peer.clone();
     match error {
         ControlStreamError::Refused(refusal) if !is_transient(&refusal.reason) => {
-            let (reason, message) = (refusal.reason, refusal.message);
+            let reason = refusal.reason;
+            let message = refusal.message;
             AttemptError::Fatal(BootstrapError::Refused { peer, what, reason, message })
         }
         ControlStreamError::Stream(FrameError::Connection(error)) if is_revoked_close(&error) => {
             AttemptError::Fatal(BootstrapError::Revoked { cause: close_reason_text(&error) })
         }
         ControlStreamError::Stream(error) if is_fatal_close(error.reason()) => {
-            let (reason, message) = (error.reason().to_owned(), error.to_string());
+            let reason = error.reason().to_owned();
+            let message = error.to_string();
             AttemptError::Fatal(BootstrapError::Refused { peer, what, reason, message })
         }
         ControlStreamError::Stream(error) if error.reason() == "tls-failed" => {

@@ -92,7 +92,8 @@ mod tests {
 
     #[test]
     fn an_identity_that_is_revoked_already_is_not_accepted() {
-        let (own, key) = (ca("iad.mesh"), KeyPair::generate().unwrap());
+        let own = ca("iad.mesh");
+        let key = KeyPair::generate().unwrap();
         let judge = |issued_before| {
             let mut issued = issued(&own, &own, &key, "/ns/shop/sa/web");
             let subject = "spiffe://iad.mesh/ns/shop/sa/web".parse().unwrap();
@@ -106,8 +107,11 @@ mod tests {
 
     #[test]
     fn only_a_consistent_svid_and_bundle_are_accepted() {
-        let (own, other, impostor) = (ca("iad.mesh"), ca("phx.mesh"), ca("iad.mesh"));
-        let (key, foreign_key) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
+        let own = ca("iad.mesh");
+        let other = ca("phx.mesh");
+        let impostor = ca("iad.mesh");
+        let key = KeyPair::generate().unwrap();
+        let foreign_key = KeyPair::generate().unwrap();
         let pins = [own.bundle().fingerprint()];
         let judge = |issued: Issued, key: &KeyPair| {
             let domain = own.trust_domain();

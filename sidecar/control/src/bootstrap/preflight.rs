@@ -29,7 +29,8 @@ pub(super) fn check_same_cluster(
     else {
         return Ok(());
     };
-    let (pin, saved) = (credential.pin(), &known.cluster);
+    let pin = credential.pin();
+    let saved = &known.cluster;
     if pin.cluster_id == saved.id && pin.trust_domain == saved.trust_domain {
         return Ok(());
     }
@@ -88,7 +89,8 @@ pub(super) fn check_token_scope(
     config: &WorkloadConfig,
 ) -> Result<(), BootstrapError> {
     let JoinCredential::Token(token) = credential else { return Ok(()) };
-    let (id, cluster) = (token.core.id_text(), token.core.cluster.clone());
+    let id = token.core.id_text();
+    let cluster = token.core.cluster.clone();
     let allowed = match &token.join {
         JoinScope::Workload(allowed) => allowed,
         JoinScope::Gateway(role) => {

@@ -100,7 +100,8 @@ impl AddressCache {
 
     /// Follows the answer to `query`. `None` if too many queries are in use.
     pub fn watch(&self, query: AddressQuery) -> Option<AddressWatch> {
-        let (mut queries, now) = (self.queries.lock(), Instant::now());
+        let mut queries = self.queries.lock();
+        let now = Instant::now();
         queries.find(&query, now).or_else(|| {
             let added = queries.add(query, now);
             self.queries_changed.send_replace(());

@@ -77,7 +77,8 @@ mod tests {
 
     #[test]
     fn an_older_revision_applies_after_the_newer_gateway_is_lost() {
-        let (a, b) = (NodeId(1), NodeId(2));
+        let a = NodeId(1);
+        let b = NodeId(2);
         let assignment = AssignmentCache::new(Some(Arc::new(assigned(90, &["old.shop"]))));
         let services = || assignment.current().unwrap().services.len();
         // The platform may have been restored from a backup since the assignment was saved.

@@ -35,9 +35,11 @@ struct GatewayAddressCache {
 pub(super) async fn run(shared: Arc<ClientState>, token: CancellationToken) {
     let mut gateways = shared.gateways.subscribe();
     let mut paths = shared.overlay.gateway_changes();
-    let (mut placement, mut near) = (shared.addresses.placement(), Vec::new());
-    let (mut cache, mut last, mut schedule) =
-        (GatewayAddressCache::default(), Vec::new(), ResolveSchedule::default());
+    let mut placement = shared.addresses.placement();
+    let mut near = Vec::new();
+    let mut cache = GatewayAddressCache::default();
+    let mut last = Vec::new();
+    let mut schedule = ResolveSchedule::default();
     loop {
         let facts = gateways.borrow_and_update().clone();
         if std::mem::replace(&mut near, shared.near_gateways(&facts)) != near {
@@ -236,7 +238,8 @@ mod tests {
     #[test]
     fn a_name_that_stops_resolving_keeps_its_addresses() {
         let mut cache = GatewayAddressCache::default();
-        let (host, facts) = ("gw.example.org:7443", [gateway(1, &["gw.example.org:7443"])]);
+        let host = "gw.example.org:7443";
+        let facts = [gateway(1, &["gw.example.org:7443"])];
         assert!(cache.targets(&facts, &[]).is_empty(), "nothing is known yet");
         assert!(
             cache.record(host.parse().unwrap(), Ok(addrs(&["10.0.0.2:7443", "10.0.0.1:7443"])))

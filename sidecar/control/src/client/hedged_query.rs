@@ -56,7 +56,9 @@ pub(super) async fn query_hedged<Q: GatewayQuery>(
         let first = rand::random_range(0..sessions.len());
         sessions.rotate_left(first);
     }
-    let (mut sessions, mut in_flight, mut refused) = (sessions.into_iter(), JoinSet::new(), None);
+    let mut sessions = sessions.into_iter();
+    let mut in_flight = JoinSet::new();
+    let mut refused = None;
     while sessions.len() > 0 || !in_flight.is_empty() {
         if let Some(session) = sessions.next() {
             in_flight.spawn(query_session(session, query.clone()));

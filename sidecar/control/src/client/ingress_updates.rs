@@ -81,7 +81,8 @@ mod tests {
 
     #[test]
     fn partial_changes_and_lagging_gateways_have_no_effect() {
-        let (cache, start) = (IngressCache::default(), Instant::now());
+        let cache = IngressCache::default();
+        let start = Instant::now();
         let mut sessions = [IngressEntries::new(), IngressEntries::new()];
         for (session, revision, seconds, sent, used) in [
             (0, Some(5), 0, "a", "a"),
@@ -103,7 +104,8 @@ mod tests {
 
     #[test]
     fn a_lagging_gateway_cannot_restore_older_policies() {
-        let (cache, service) = (IngressCache::default(), "a.b".parse::<ServiceName>().unwrap());
+        let cache = IngressCache::default();
+        let service = "a.b".parse::<ServiceName>().unwrap();
         for (revision, sent, used) in [(5, "a", "a"), (7, "a", "a"), (6, "b", "a"), (8, "c", "c")] {
             let access = ServiceAccess {
                 service: service.clone(),

@@ -50,7 +50,8 @@ impl InstanceWatches {
         cluster: ClusterId,
         workload: WorkloadId,
     ) -> InstanceWatchGuard {
-        let (instance, mut entries) = ((cluster, workload), self.entries.lock());
+        let instance = (cluster, workload);
+        let mut entries = self.entries.lock();
         if !entries.by_instance.contains_key(&instance) && entries.by_instance.len() >= MAX_WATCHED
         {
             self.metrics.watches_refused.inc();
@@ -64,7 +65,9 @@ impl InstanceWatches {
             id,
         });
         entry.users += 1;
-        let (gone, id, first) = (entry.gone.clone(), entry.id, entry.users == 1);
+        let gone = entry.gone.clone();
+        let id = entry.id;
+        let first = entry.users == 1;
         let count = entries.by_instance.len();
         drop(entries);
         if first {
@@ -163,7 +166,9 @@ mod tests {
     #[tokio::test]
     async fn a_watcher_is_notified_once_by_any_gateway() {
         let (watches, metrics) = watches();
-        let (first, second, other) = (watch(&watches, 1), watch(&watches, 1), watch(&watches, 2));
+        let first = watch(&watches, 1);
+        let second = watch(&watches, 1);
+        let other = watch(&watches, 2);
         assert_eq!(watches.instances(), [instance(1), instance(2)]);
         assert_eq!(watches.mark_gone(&[instance(1), instance(3)]), 1);
         first.gone().await;

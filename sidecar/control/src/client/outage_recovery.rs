@@ -33,7 +33,8 @@ async fn after_outages(endpoint: &OverlayEndpoint, overlay: &Overlay) -> Infalli
 }
 
 async fn after_failovers(endpoint: &OverlayEndpoint, overlay: &Overlay) -> Infallible {
-    let (mut failovers, mut paid_until) = (overlay.failovers(), Instant::now());
+    let mut failovers = overlay.failovers();
+    let mut paid_until = Instant::now();
     loop {
         // cannot fail: the overlay owns the sender
         let _ = failovers.changed().await;

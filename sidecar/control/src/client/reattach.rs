@@ -169,7 +169,8 @@ impl ReattachTimer {
 async fn attach(shared: &ClientState, enroller: &mut Enroller) {
     let gateways = shared.gateways.borrow().clone();
     enroller.set_hosts(&gateways);
-    let (began, svid) = (Instant::now(), shared.svid.current());
+    let began = Instant::now();
+    let svid = shared.svid.current();
     match try_attach(shared, enroller).await {
         Ok(()) => {
             tracing::info!(took = ?began.elapsed(), "reattached after losing all gateways")
@@ -260,7 +261,8 @@ mod tests {
         for ceiling in [500, 1000, 2000, 4000, 4000] {
             let tried = TokioInstant::now();
             timer.wait(latest).await;
-            let (between, ceiling) = (tried.elapsed(), Duration::from_millis(ceiling));
+            let between = tried.elapsed();
+            let ceiling = Duration::from_millis(ceiling);
             assert!(between >= ceiling - SLACK && between <= ceiling + SLACK, "{between:?}");
         }
         set(false);
@@ -273,8 +275,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn reattach_attempts_of_ten_thousand_sidecars_are_spread_out() {
-        let (mut tries, began) =
-            (std::collections::BTreeMap::<u128, u32>::new(), TokioInstant::now());
+        let mut tries = std::collections::BTreeMap::<u128, u32>::new();
+        let began = TokioInstant::now();
         let state = watch::Sender::new(ControlStatus {
             isolated_since: Some(now()),
             ..ControlStatus::default()

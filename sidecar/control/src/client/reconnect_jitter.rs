@@ -177,7 +177,8 @@ mod tests {
     /// session.
     #[test]
     fn a_gateway_with_fifty_thousand_sidecars_dies_without_a_storm() {
-        let (start, sidecars) = (Instant::now(), 50_000u64);
+        let start = Instant::now();
+        let sidecars = 50_000u64;
         let mut begun = vec![0usize; 64];
         for sidecar in 0..sidecars {
             // Evenly distributed, like random draws.

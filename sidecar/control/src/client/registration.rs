@@ -65,7 +65,8 @@ impl LocalRegistration {
         {
             return RegistrationUpdate::Register;
         }
-        let (now, then) = (self.services(), before.services());
+        let now = self.services();
+        let then = before.services();
         let changed = now.into_iter().zip(then).filter(|(now, then)| now.health != then.health);
         let reports: Vec<ReportHealth> = changed
             .map(|(now, _)| ReportHealth { service: now.name, health: now.health })

@@ -29,8 +29,8 @@ impl RestartDetector {
             return false;
         };
         // each tunnel is a new address for the gateway, which a session does not survive
-        let (tunnel, is_first) =
-            (over_tcp.then_some(cookie), self.tunnel.is_none() && self.seen.is_empty());
+        let tunnel = over_tcp.then_some(cookie);
+        let is_first = self.tunnel.is_none() && self.seen.is_empty();
         if std::mem::replace(&mut self.tunnel, tunnel) != tunnel {
             return !is_first;
         }

@@ -92,12 +92,14 @@ fn is_overloaded(reason: &str) -> bool {
 
 /// Resolves when gateway `node` is silent, or may have given up on `connection`.
 async fn wait_silent(shared: &ClientState, node: NodeId, connection: &Connection) -> SessionLoss {
-    let (timeout, mut checked_at) = (SessionWatchdog::SIDECAR_TIMEOUT, Instant::now());
+    let timeout = SessionWatchdog::SIDECAR_TIMEOUT;
+    let mut checked_at = Instant::now();
     let mut watchdog = SessionWatchdog::new(timeout, checked_at);
     loop {
         next_tick(WATCHDOG_INTERVAL).await;
         let paths = shared.overlay.gateways().into_iter().filter(|path| path.node == node);
-        let (probed_at, now) = (paths.filter_map(|path| path.last_answer).max(), Instant::now());
+        let probed_at = paths.filter_map(|path| path.last_answer).max();
+        let now = Instant::now();
         let was_paused = std::mem::replace(&mut checked_at, now) + timeout <= now;
         if was_paused || watchdog.is_expired(now, &connection.stats(), probed_at) {
             return SessionLoss::from(&ConnectionError::TimedOut);
@@ -144,7 +146,8 @@ impl PendingRequests {
         limit: usize,
         waiting: T,
     ) -> u32 {
-        let (id, table) = (self.next_id(), table(self));
+        let id = self.next_id();
+        let table = table(self);
         if table.len() >= limit {
             table.pop_first();
         }
@@ -173,8 +176,10 @@ impl SessionContext {
 impl GatewaySession {
     /// Runs until the connection is lost or the session is stopped, then reports the end.
     pub(super) async fn run(self) {
-        let (events, node, stop, began) =
-            (self.events.clone(), self.node, self.stop.clone(), Instant::now());
+        let events = self.events.clone();
+        let node = self.node;
+        let stop = self.stop.clone();
+        let began = Instant::now();
         let lost = tokio::select! {
             biased;
             // dropping the connection closes it with code 0 (done)
@@ -186,7 +191,9 @@ impl GatewaySession {
 
     /// Runs the connection and returns why it ended.
     async fn connect_and_serve(self) -> SessionLoss {
-        let (svid, shared, node) = (self.shared.svid.current(), self.shared.clone(), self.node);
+        let svid = self.shared.svid.current();
+        let shared = self.shared.clone();
+        let node = self.node;
         let connection = match self.connect().await {
             Ok(connection) => connection,
             Err(lost) => return lost,
@@ -208,7 +215,8 @@ impl GatewaySession {
     }
 
     async fn connect(&self) -> Result<Connection, SessionLoss> {
-        let (cluster, node) = (&self.shared.cluster, self.node);
+        let cluster = &self.shared.cluster;
+        let node = self.node;
         let rule = ServerRule::GatewayNode(SpiffeId::gateway(&cluster.trust_domain, node));
         let tls = client_config(rule, &self.shared.bundles, Some(&self.shared.svid), alpn::CTL)
             .map_err(|error| SessionLoss::new(error.to_string()))?;
@@ -231,10 +239,12 @@ impl GatewaySession {
                 welcome.node, welcome.cluster.name
             )));
         }
-        let (ours, theirs) = (unix_secs(SystemTime::now()), welcome.unix_time);
+        let ours = unix_secs(SystemTime::now());
+        let theirs = welcome.unix_time;
         if !clocks_agree(ours, theirs) {
-            let (gateway, ours, theirs) =
-                (self.node, format_timestamp(ours), format_timestamp(theirs));
+            let gateway = self.node;
+            let ours = format_timestamp(ours);
+            let theirs = format_timestamp(theirs);
             tracing::warn!(
                 %gateway, ours, theirs,
                 "the clocks differ by more than 5 minutes: check time synchronization on both hosts"

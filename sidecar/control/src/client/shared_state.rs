@@ -77,7 +77,8 @@ impl OverlayKeys {
 
     /// Whether these keys differ from `current` and neither kind is older.
     fn supersedes(&self, current: &Self) -> bool {
-        let (now, then) = (self.newest(), current.newest());
+        let now = self.newest();
+        let then = current.newest();
         now.0 >= then.0
             && now.1 >= then.1
             && (self.cids != current.cids || self.probe != current.probe)

@@ -114,7 +114,8 @@ impl ServiceCache {
         }
         let entry = entries.by_name.entry(name.clone()).or_insert_with(ServiceCacheEntry::new);
         entry.users += 1;
-        let (first, receiver) = (entry.users == 1, entry.view.subscribe());
+        let first = entry.users == 1;
+        let receiver = entry.view.subscribe();
         if first {
             entries.in_use += 1;
             let in_use = entries.in_use;
@@ -158,7 +159,8 @@ impl ServiceCache {
             return PublishOutcome::Ignored;
         };
         entry.reports.insert(node, Arc::new(view), now);
-        let (changed, expires) = (entry.publish(), entry.reports.has_pending_expiry());
+        let changed = entry.publish();
+        let expires = entry.reports.has_pending_expiry();
         entries.expiring |= expires;
         if changed { PublishOutcome::Changed } else { PublishOutcome::Ignored }
     }
@@ -175,7 +177,9 @@ impl ServiceCache {
 
     /// Drops expired reports from lost gateways. Returns whether any merged view changed.
     pub(super) fn expire(&self, now: Instant) -> bool {
-        let (mut entries, mut changed, mut expiring) = (self.entries.lock(), false, false);
+        let mut entries = self.entries.lock();
+        let mut changed = false;
+        let mut expiring = false;
         if !entries.expiring {
             return false;
         }
@@ -364,7 +368,8 @@ impl ServiceReports {
                 (offer.stale_for.is_none(), offer.healthy > 0, offer.endpoints.len())
             })
         };
-        let (live, lost) = (best(false), best(true));
+        let live = best(false);
+        let lost = best(true);
         match (live, lost) {
             (Some(live), Some(lost)) if live.healthy == 0 && lost.healthy > 0 => Some(lost),
             (live, lost) => live.or(lost),

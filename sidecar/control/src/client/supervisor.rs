@@ -330,7 +330,8 @@ impl SessionSupervisor {
                 // accepted the registration
                 let ends = fatal && !self.running.values().any(|session| session.registered);
                 if changed && !ends {
-                    let (reason, message) = (error.reason, error.message);
+                    let reason = error.reason;
+                    let message = error.message;
                     tracing::warn!(
                         gateway = %node, reason, message, fatal,
                         "the gateway refused to register this workload"

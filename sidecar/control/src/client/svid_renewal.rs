@@ -27,7 +27,8 @@ const MIN_RETRY_DELAY: Duration = Duration::from_millis(200);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Renews the SVID until `token` is cancelled.
 pub(super) async fn run(shared: Arc<ClientState>, token: CancellationToken) {
-    let (mut state, mut requested) = (shared.status.subscribe(), shared.svid_status.requested());
+    let mut state = shared.status.subscribe();
+    let mut requested = shared.svid_status.requested();
     // earliest retry after a failure
     let mut retry_at: Option<Instant> = None;
     let mut clock = ClockWatch::start();
@@ -116,7 +117,8 @@ async fn try_renew(shared: &ClientState) -> Option<Duration> {
 
 /// Asks one gateway after the other, until one issues a usable SVID.
 async fn renew(shared: &ClientState) -> Result<Arc<Svid>, SvidRequestError> {
-    let (key, mut last) = (KeyPair::generate()?, SvidRequestError::NoSession);
+    let key = KeyPair::generate()?;
+    let mut last = SvidRequestError::NoSession;
     for session in shared.sessions() {
         match renew_through(&session, key.clone(), shared).await {
             Ok(svid) => return Ok(svid),
@@ -131,7 +133,8 @@ async fn renew_through(
     key: KeyPair,
     shared: &ClientState,
 ) -> Result<Arc<Svid>, SvidRequestError> {
-    let (csr, (reply, response)) = (key.csr()?, oneshot::channel());
+    let csr = key.csr()?;
+    let (reply, response) = oneshot::channel();
     let request = async {
         session.send(SessionRequest::Renew { csr, reply }).await.ok()?;
         response.await.ok()

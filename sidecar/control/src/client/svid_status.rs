@@ -166,7 +166,8 @@ mod tests {
         fn svid(&self, ca: &ClusterCa) -> Svid {
             let key = KeyPair::generate().unwrap();
             let id = "spiffe://iad.mesh/ns/shop/sa/web".parse().unwrap();
-            let (csr, hour) = (key.csr().unwrap(), Duration::from_secs(3600));
+            let csr = key.csr().unwrap();
+            let hour = Duration::from_secs(3600);
             Svid::new(ca.sign_svid(&csr, &id, SystemTime::now(), hour).unwrap(), key).unwrap()
         }
     }

@@ -40,7 +40,8 @@ pub(super) async fn run(shared: Arc<ClientState>, stop: CancellationToken) {
     let [mut traffic, mut status] = [REPORT_INTERVAL, STATUS_INTERVAL].map(interval);
     traffic.set_missed_tick_behavior(MissedTickBehavior::Skip);
     status.set_missed_tick_behavior(MissedTickBehavior::Skip);
-    let (mut last_status, mut sent) = (Instant::now(), None);
+    let mut last_status = Instant::now();
+    let mut sent = None;
     loop {
         let traffic_due = async {
             shared.traffic.has_traffic().await;
@@ -91,7 +92,8 @@ fn rounded(mut status: SidecarStatus) -> SidecarStatus {
 /// Queues the traffic since the last report, if there was any.
 pub(super) fn report_traffic(shared: &ClientState) {
     let now = std::time::Instant::now();
-    let (report, details) = (shared.traffic.take_report(now), shared.traffic.take_details(now));
+    let report = shared.traffic.take_report(now);
+    let details = shared.traffic.take_details(now);
     if report != TrafficReport::default() {
         match reserve(shared) {
             Some(queue) => drop(queue.send(report.into())),

@@ -97,8 +97,8 @@ fn known(ca: &ClusterCa) -> StateSnapshot {
         issued_before: 9,
     };
     let bundles = vec![ca.bundle().with_revoked(vec![revoked]).unwrap()];
-    let (access, routes) =
-        (serde_json::from_str(ACCESS).unwrap(), serde_json::from_str(ROUTES).unwrap());
+    let access = serde_json::from_str(ACCESS).unwrap();
+    let routes = serde_json::from_str(ROUTES).unwrap();
     let assigned = Some(serde_json::from_str(ASSIGNED).unwrap());
     let gateways = vec![gateway];
     StateSnapshot {
@@ -119,8 +119,10 @@ fn known(ca: &ClusterCa) -> StateSnapshot {
 #[test]
 fn saved_state_round_trips_and_is_private() {
     let dir = tempfile::tempdir().unwrap();
-    let (ca, path) = (ca(), dir.path().join("state"));
-    let (svid, known) = (svid(&ca), known(&ca));
+    let ca = ca();
+    let path = dir.path().join("state");
+    let svid = svid(&ca);
+    let known = known(&ca);
     {
         let (state, saved) = StateDir::open(&path, None).unwrap();
         assert!(saved.identity.is_none() && saved.snapshot.is_none());
@@ -143,7 +145,8 @@ fn saved_state_round_trips_and_is_private() {
 
 #[test]
 fn a_released_directory_stays_locked_but_is_not_written() {
-    let (dir, ca) = (tempfile::tempdir().unwrap(), ca());
+    let dir = tempfile::tempdir().unwrap();
+    let ca = ca();
     let lock = Arc::new(files::lock_dir(dir.path()).unwrap());
     let (state, _) = StateDir::open(dir.path(), Some(lock)).unwrap();
     assert_eq!(StateDir::open(dir.path(), None).unwrap_err().reason(), "dir_in_use");

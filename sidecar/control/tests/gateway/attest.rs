@@ -7,7 +7,8 @@ use causeway_wire::join_token::ClusterPin;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn evidence_is_reread_and_sent_only_to_gateways_that_support_it() {
-    let (world, dir) = (World::new("iad.mesh"), tempfile::tempdir().unwrap());
+    let world = World::new("iad.mesh");
+    let dir = tempfile::tempdir().unwrap();
     let gateway = FakeGateway::start(&world, 1, "127.0.0.1:0");
     let path = dir.path().join("token");
     let pin = ClusterPin::from(&world.token(&[gateway.addr], &[]).core);

@@ -258,10 +258,12 @@ impl FakeGateway {
         let packets = LocalPacketQueue::new();
         let process =
             Arc::new(Process { cookie: AtomicU8::new(5), packets: Mutex::new(packets.clone()) });
-        let (received, running, stop) =
-            (socket.try_clone().unwrap(), process.clone(), dead.clone());
+        let received = socket.try_clone().unwrap();
+        let running = process.clone();
+        let stop = dead.clone();
         std::thread::spawn(move || pump(&received, &running, node, &stop));
-        let (world, endpoints) = (world.clone(), Mutex::default());
+        let world = world.clone();
+        let endpoints = Mutex::default();
         let gateway = Self { node, addr, world, socket, dead, process, endpoints };
         gateway.listen(&packets);
         gateway
@@ -269,7 +271,8 @@ impl FakeGateway {
 
     /// Accepts control connections from the packets in `packets`.
     fn listen(&self, packets: &LocalPacketQueue) {
-        let (world, node) = (&self.world, self.node);
+        let world = &self.world;
+        let node = self.node;
         let key = KeyPair::generate().unwrap();
         let id = SpiffeId::gateway(&world.facts.trust_domain, node);
         let chain = world.ca.sign_svid(&key.csr().unwrap(), &id, SystemTime::now(), HOUR).unwrap();
@@ -386,7 +389,8 @@ async fn serve(world: Arc<World>, endpoint: GatewayEndpoint, node: NodeId) {
 /// Runs the control protocol until the connection ends.
 async fn talk(world: &World, node: NodeId, connection: &Connection) -> Option<()> {
     let (send, recv) = connection.accept_bi().await.ok()?;
-    let (mut writer, mut reader) = (FrameWriter::new(send), FrameReader::new(recv));
+    let mut writer = FrameWriter::new(send);
+    let mut reader = FrameReader::new(recv);
     let mut pushed = world.push.subscribe();
     let mut instance = None;
     loop {
@@ -423,7 +427,8 @@ fn answers(
     match message {
         ToGateway::Hello(_) => {
             let unix_time = unix_now() + world.ahead.load(Ordering::Relaxed);
-            let (version, cluster) = (world.version.lock().unwrap().clone(), world.facts.clone());
+            let version = world.version.lock().unwrap().clone();
+            let cluster = world.facts.clone();
             vec![Welcome { version, cluster, node, unix_time }.into()]
         }
         ToGateway::Join(join) => {
@@ -434,7 +439,8 @@ fn answers(
             {
                 return refused(join.request, "token-unknown");
             }
-            let (key, used) = (csr_key_id(&join.csr).unwrap(), |uses: u64| uses.checked_sub(1));
+            let key = csr_key_id(&join.csr).unwrap();
+            let used = |uses: u64| uses.checked_sub(1);
             let mut joined = world.joined.lock().unwrap();
             if !joined.contains(&key) {
                 if world.uses.fetch_update(Ordering::Relaxed, Ordering::Relaxed, used).is_err() {

@@ -91,7 +91,8 @@ impl Sidecar {
     }
 
     fn configured(joined: JoinedSidecar, config: ControlConfig) -> Self {
-        let (settings, tasks) = (TransportSettings::default(), Tasks::new());
+        let settings = TransportSettings::default();
+        let tasks = Tasks::new();
         let overlay = Overlay::bind((LOOPBACK, 0).into(), &settings).unwrap();
         let endpoint = OverlayEndpoint::new(&overlay, None, &settings).unwrap();
         tasks.spawn("prober", overlay.run_prober(tasks.token()));
@@ -256,7 +257,8 @@ async fn a_sidecar_fails_over_and_then_runs_on_cached_state() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_sidecar_waits_for_its_gateway_and_starts_again_without_a_token() {
-    let (world, dir) = (World::new("iad.mesh"), tempfile::tempdir().unwrap());
+    let world = World::new("iad.mesh");
+    let dir = tempfile::tempdir().unwrap();
     let silent = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let free = silent.local_addr().unwrap();
     let token = world.token(&[free], &["web.shop"]);
@@ -273,7 +275,8 @@ async fn a_sidecar_waits_for_its_gateway_and_starts_again_without_a_token() {
     until("the identity is renewed", || sidecar.metrics.renewals.get() == 1).await;
     let mut pay = sidecar.control.subscribe(&name("pay.shop"));
     tokio::time::timeout(DEADLINE, pay.changed()).await.unwrap();
-    let (first, id) = (sidecar.control.workload(), sidecar.control.svid().current().id().clone());
+    let first = sidecar.control.workload();
+    let id = sidecar.control.svid().current().id().clone();
     drop(pay);
     sidecar.stop().await;
 
@@ -315,7 +318,8 @@ async fn an_overloaded_gateway_is_not_retried_forever() {
 async fn a_restart_after_a_lost_join_reply_uses_the_token_only_once() {
     let world = World::new("iad.mesh");
     let gateway = FakeGateway::start(&world, 1, "127.0.0.1:0");
-    let (token, dir) = (world.token(&[gateway.addr], &["web.shop"]), tempfile::tempdir().unwrap());
+    let token = world.token(&[gateway.addr], &["web.shop"]);
+    let dir = tempfile::tempdir().unwrap();
     world.mute.store(true, Ordering::Relaxed);
     let first = tokio::spawn(join(config(Some(token.clone()), Some(dir.path()))));
     until("the token is used", || !world.joined.lock().unwrap().is_empty()).await;
@@ -399,7 +403,8 @@ async fn a_refused_registration_is_reported_and_retried_if_transient() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lagging_gateway_does_not_roll_back_trust_or_exports() {
     let world = World::new("iad.mesh");
-    let (phx, lhr) = (World::new("phx.mesh"), World::new("lhr.mesh"));
+    let phx = World::new("phx.mesh");
+    let lhr = World::new("lhr.mesh");
     let gateways = [
         FakeGateway::start(&world, 1, "127.0.0.1:0"),
         FakeGateway::start(&world, 2, "127.0.0.1:0"),
@@ -424,7 +429,8 @@ async fn a_lagging_gateway_does_not_roll_back_trust_or_exports() {
             to.iter().map(|world| world.facts.trust_domain.clone()).collect(),
         )],
     };
-    let (old, new) = ([&*world, &*phx], [&*world, &*phx, &*lhr]);
+    let old = [&*world, &*phx];
+    let new = [&*world, &*phx, &*lhr];
     let told = sidecar.control.exported();
     for (revision, now) in [(5, &old[..]), (7, &new[..])] {
         world.tell_trust(Some(NodeId(1)), bundles(revision, now));
@@ -458,7 +464,8 @@ async fn a_persistent_may_not_serve_refusal_soon_becomes_an_error() {
     let world = World::new("iad.mesh");
     let gateway = FakeGateway::start(&world, 1, "127.0.0.1:0");
     world.uses.store(2, Ordering::Relaxed);
-    let (reason, message) = ("may-not-serve".to_owned(), "ask the operator".to_owned());
+    let reason = "may-not-serve".to_owned();
+    let message = "ask the operator".to_owned();
     *world.refuse.lock().unwrap() = Some(Refusal { request: 0, reason, message });
     let joined =
         join(config(Some(world.token(&[gateway.addr], &["web.shop"])), None)).await.unwrap();

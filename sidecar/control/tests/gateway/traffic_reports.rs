@@ -77,7 +77,8 @@ async fn start(world: &Arc<World>, gateway: &FakeGateway, traffic: &TrafficSink)
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn traffic_is_reported_once_including_at_shutdown() {
-    let (world, traffic) = (World::new("iad.mesh"), TrafficSink::default());
+    let world = World::new("iad.mesh");
+    let traffic = TrafficSink::default();
     *world.version.lock().unwrap() = own_version();
     let gateways = three(&world);
     let sidecar = start(&world, &gateways[0], &traffic).await;
@@ -98,7 +99,8 @@ async fn traffic_is_reported_once_including_at_shutdown() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn problems_and_tapped_records_reach_another_gateway_after_a_crash() {
-    let (world, traffic) = (World::new("iad.mesh"), TrafficSink::default());
+    let world = World::new("iad.mesh");
+    let traffic = TrafficSink::default();
     *world.version.lock().unwrap() = own_version();
     let gateways = three(&world);
     let sidecar = start(&world, &gateways[0], &traffic).await;
@@ -106,7 +108,8 @@ async fn problems_and_tapped_records_reach_another_gateway_after_a_crash() {
     until("the status is reported", || !reports(&world).is_empty()).await;
     let first = reports(&world)[0].0;
     gateways.iter().find(|gateway| gateway.node == first).unwrap().crash();
-    let (reason, text) = ("dns-loop".to_owned(), "3 queries".to_owned());
+    let reason = "dns-loop".to_owned();
+    let text = "3 queries".to_owned();
     traffic.set_problems("dns-loop", vec![SidecarProblem { reason, service: None, text }]);
     let has_report = |is_wanted: fn(&TrafficReport) -> bool| {
         reports(&world).iter().any(|(node, report)| *node != first && is_wanted(report))
@@ -123,7 +126,8 @@ async fn problems_and_tapped_records_reach_another_gateway_after_a_crash() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn traffic_is_discarded_while_no_gateway_supports_reports() {
-    let (world, traffic) = (World::new("iad.mesh"), TrafficSink::default());
+    let world = World::new("iad.mesh");
+    let traffic = TrafficSink::default();
     let metrics = causeway_runtime::Metrics::new();
     traffic.register(&metrics, causeway_telemetry::MetricsNaming::Causeway);
     let gateways = three(&world);

@@ -123,7 +123,8 @@ async fn announce_root(world: &World) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_root_is_saved_before_it_is_acknowledged() {
-    let (world, dir) = (World::new("iad.mesh"), tempfile::tempdir().unwrap());
+    let world = World::new("iad.mesh");
+    let dir = tempfile::tempdir().unwrap();
     let gateways = two(&world);
     let sidecar = start(&world, &gateways, Some(dir.path())).await;
     assert_eq!(saved_roots(dir.path()), 1);
@@ -134,7 +135,8 @@ async fn a_new_root_is_saved_before_it_is_acknowledged() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_root_that_cannot_be_saved_is_acknowledged_and_saved_later() {
-    let (world, dir) = (World::new("iad.mesh"), tempfile::tempdir().unwrap());
+    let world = World::new("iad.mesh");
+    let dir = tempfile::tempdir().unwrap();
     let gateways = two(&world);
     let token = world.token(&[gateways[0].addr], &["web.shop"]);
     let joined = join(config(Some(token), Some(dir.path()))).await.unwrap();
@@ -173,7 +175,8 @@ async fn a_renewal_does_not_roll_back_revocations_or_roots() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lagging_gateway_does_not_roll_back_trust_after_a_restart() {
-    let (world, dir) = (World::new("iad.mesh"), tempfile::tempdir().unwrap());
+    let world = World::new("iad.mesh");
+    let dir = tempfile::tempdir().unwrap();
     let gateways = two(&world);
     let other = other_id(&world);
     let sidecar = start(&world, &gateways, Some(dir.path())).await;
@@ -202,7 +205,8 @@ async fn a_lagging_gateway_does_not_roll_back_trust_after_a_restart() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_revoked_sidecar_without_a_token_exits_with_the_cause() {
-    let (world, dir) = (World::new("iad.mesh"), tempfile::tempdir().unwrap());
+    let world = World::new("iad.mesh");
+    let dir = tempfile::tempdir().unwrap();
     let gateways = two(&world);
     let sidecar = start(&world, &gateways, Some(dir.path())).await;
     sidecar.stop().await;
@@ -298,7 +302,8 @@ async fn joining_works_with_an_operator_root_without_a_trust_domain() {
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
         (params, rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P384_SHA384).unwrap())
     };
-    let ((mut root, root_key), (mut signer, signer_key)) = (make(), make());
+    let (mut root, root_key) = make();
+    let (mut signer, signer_key) = make();
     root.distinguished_name.push(rcgen::DnType::CommonName, "Root");
     signer.distinguished_name.push(rcgen::DnType::CommonName, "Mesh");
     let root_der = root.self_signed(&root_key).unwrap();

@@ -46,7 +46,8 @@ async fn start(world: &Arc<World>, state_dir: Option<&Path>) -> (Vec<FakeGateway
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_name_is_queried_once_and_cached_across_a_restart() {
-    let (world, dir) = (World::new("iad.mesh"), tempfile::tempdir().unwrap());
+    let world = World::new("iad.mesh");
+    let dir = tempfile::tempdir().unwrap();
     let (gateways, sidecar) = start(&world, Some(dir.path())).await;
     let control = &sidecar.control;
     assert_eq!(control.cached_vip(&vip_name("pay.shop")), None);

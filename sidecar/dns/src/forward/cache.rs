@@ -144,7 +144,8 @@ mod tests {
 
     #[test]
     fn an_answer_is_kept_for_its_lifetime_and_ages() {
-        let (mut cache, now) = (DnsCache::new(1 << 20), Instant::now());
+        let mut cache = DnsCache::new(1 << 20);
+        let now = Instant::now();
         let key = DnsCacheKey::of(&question("A.example.", false));
         cache.insert(key.clone(), &answer("a.example.", 60), now);
         let at = |cache: &mut DnsCache, secs| {
@@ -169,7 +170,8 @@ mod tests {
 
     #[test]
     fn the_size_is_bounded_and_used_entries_stay() {
-        let (mut cache, now) = (DnsCache::new(20_000), Instant::now());
+        let mut cache = DnsCache::new(20_000);
+        let now = Instant::now();
         let hot = DnsCacheKey::of(&question("hot.example.", false));
         cache.insert(hot.clone(), &answer("hot.example.", 60), now);
         for n in 0..1_000 {

@@ -123,7 +123,8 @@ mod tests {
     #[test]
     fn a_returning_probe_is_matched_case_insensitively() {
         let probes = DnsLoopDetector::default();
-        let (one, other) = (question().unwrap(), question().unwrap());
+        let one = question().unwrap();
+        let other = question().unwrap();
         assert_ne!(one.raw_name(), other.raw_name());
         probes.outstanding.lock().insert(one.raw_name().to_vec(), false);
         assert!(!probes.mark_returned(other.raw_name()));

@@ -160,7 +160,8 @@ impl UpstreamAnswer {
 
     /// The CNAME of the question's name, and the addresses in the answer section.
     pub(crate) fn resolution(&self) -> (Option<Name>, Vec<IpAddr>) {
-        let (mut target, mut ips) = (None, Vec::new());
+        let mut target = None;
+        let mut ips = Vec::new();
         let Ok(message) = Message::from_vec(&self.bytes) else { return (target, ips) };
         let asked = message.queries.first().map(Query::name);
         for record in message.answers {
@@ -226,7 +227,8 @@ impl UpstreamAnswer {
     fn write_header(&self, question: &DnsQuestion, kept: usize, out: &mut [u8]) {
         let meta = &question.meta;
         out[..2].copy_from_slice(&meta.id.to_be_bytes());
-        let (mut left, mut missing) = (kept, [0; 3]);
+        let mut left = kept;
+        let mut missing = [0; 3];
         for (section, missing) in missing.iter_mut().enumerate() {
             let at = 6 + 2 * section;
             let count = usize::from(read_u16(&out[at..]));

@@ -80,7 +80,8 @@ fn local_answers_are_immediate() {
 #[tokio::test]
 async fn forwarded_and_cached_answers_are_reported_with_their_alias() {
     let upstream = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
-    let (names, upstreams) = (Arc::new(All::default()), [upstream.local_addr().unwrap()]);
+    let names = Arc::new(All::default());
+    let upstreams = [upstream.local_addr().unwrap()];
     let handler =
         DnsHandler::new(&DnsConfig::default(), &upstreams, names.clone(), DnsMetrics::new());
     let handler = Arc::new(handler);
@@ -92,7 +93,8 @@ async fn forwarded_and_cached_answers_are_reported_with_their_alias() {
             let mut message = Message::from_vec(&packet[..len]).unwrap();
             message.metadata.message_type = MessageType::Response;
             if message.queries[0].query_type() == RecordType::A {
-                let (alias, ip) = (CNAME(target.clone()), A::new(192, 0, 2, 1));
+                let alias = CNAME(target.clone());
+                let ip = A::new(192, 0, 2, 1);
                 message.add_answer(Record::from_rdata(host.clone(), 600, RData::CNAME(alias)));
                 message.add_answer(Record::from_rdata(target.clone(), 600, RData::A(ip)));
             }
@@ -154,7 +156,8 @@ fn what_an_answer_costs() {
         ("www.example.com.mesh.", RecordType::A),
     ] {
         let packet = asked(&Name::from_ascii(name).unwrap(), kind);
-        let (rounds, begin) = (200_000, Instant::now());
+        let rounds = 200_000;
+        let begin = Instant::now();
         for _ in 0..rounds {
             assert!(matches!(handler.begin(&packet, DnsTransport::Udp, &mut out), DnsAction::Send));
         }

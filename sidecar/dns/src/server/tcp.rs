@@ -114,7 +114,8 @@ impl DnsTcpServer {
                 }
                 DnsAction::Drop => return Ok(()),
                 DnsAction::Wait(waiting) => {
-                    let (handler, answers) = (Arc::clone(&self.handler), answers.clone());
+                    let handler = Arc::clone(&self.handler);
+                    let answers = answers.clone();
                     self.tasks.spawn(async move {
                         if handler.finish(waiting, &mut out).await {
                             // The client may have disconnected.

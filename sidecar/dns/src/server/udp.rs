@@ -77,7 +77,8 @@ impl DnsUdpServer {
     }
 
     fn wait(&self, waiting: Box<PendingQuestion>, from: SocketAddr) {
-        let (handler, socket) = (Arc::clone(&self.handler), Arc::clone(&self.socket));
+        let handler = Arc::clone(&self.handler);
+        let socket = Arc::clone(&self.socket);
         self.tasks.spawn(async move {
             let mut out = Vec::new();
             if handler.finish(waiting, &mut out).await {

@@ -241,7 +241,8 @@ impl ZoneAnswerWriter {
     fn soa(&self, of: &ServedZone) -> RData {
         let below =
             |label| zone([label]).append_domain(&of.apex).unwrap_or_else(|_| of.apex.clone());
-        let (server, mailbox) = (below("ns"), below("hostmaster"));
+        let server = below("ns");
+        let mailbox = below("hostmaster");
         RData::SOA(SOA::new(server, mailbox, 1, 7_200, 1_800, 86_400, self.negative_ttl))
     }
 }

@@ -292,11 +292,13 @@ async fn mirror(
     most: usize,
     asked: Arc<AtomicUsize>,
 ) {
-    let (to, mut packet) = (to.await, vec![0; 4096]);
+    let to = to.await;
+    let mut packet = vec![0; 4096];
     let socket = Arc::new(socket);
     while let Ok((len, from)) = socket.recv_from(&mut packet).await {
         let returns = asked.fetch_add(1, Relaxed) < most;
-        let (socket, packet) = (Arc::clone(&socket), packet[..len].to_vec());
+        let socket = Arc::clone(&socket);
+        let packet = packet[..len].to_vec();
         tokio::spawn(async move {
             let answer = match returns {
                 true => crate::world::exchange(to, &packet).await,
@@ -328,7 +330,8 @@ async fn a_looping_upstream_is_detected_and_excluded() {
 async fn a_single_returned_probe_is_not_a_loop() {
     let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let upstream = socket.local_addr().unwrap();
-    let ((tell, told), asked) = (tokio::sync::oneshot::channel(), Arc::new(AtomicUsize::new(0)));
+    let (tell, told) = tokio::sync::oneshot::channel();
+    let asked = Arc::new(AtomicUsize::new(0));
     tokio::spawn(mirror(async { told.await.unwrap() }, socket, 1, Arc::clone(&asked)));
     let world = World::start(&config(&[upstream]));
     let began = Instant::now();

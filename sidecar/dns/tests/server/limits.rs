@@ -108,8 +108,10 @@ async fn pending_queries_are_answered_across_a_socket_handover() {
         }
     };
     let old = bind(None);
-    let (address, sockets) = (old.local_addrs()[0], old.sockets().unwrap());
-    let (stop_old, stop_new) = (CancellationToken::new(), CancellationToken::new());
+    let address = old.local_addrs()[0];
+    let sockets = old.sockets().unwrap();
+    let stop_old = CancellationToken::new();
+    let stop_new = CancellationToken::new();
     let old = tokio::spawn(old.serve(stop_old.clone()));
     let waiting =
         tokio::spawn(

@@ -66,7 +66,9 @@ async fn serve_udp(
         if question.queries[0].query_type() != RecordType::HINFO {
             asked.fetch_add(1, Ordering::Relaxed);
         }
-        let (socket, script, mut open) = (Arc::clone(&socket), Arc::clone(&script), open.clone());
+        let socket = Arc::clone(&socket);
+        let script = Arc::clone(&script);
+        let mut open = open.clone();
         tokio::spawn(async move {
             if open.wait_for(|open| *open).await.is_ok()
                 && let Some(answer) = script(&question, false)

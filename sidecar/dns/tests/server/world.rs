@@ -38,7 +38,8 @@ impl Table {
             .filter(|port| !port.is_empty())
             .map(|port| port.parse().unwrap())
             .collect();
-        let (vip, ports) = (Vip::new(number).unwrap(), ports.try_into().unwrap());
+        let vip = Vip::new(number).unwrap();
+        let ports = ports.try_into().unwrap();
         let resolved = ResolvedVip { vip, ports, is_local: !name.starts_with("far") };
         self.known.insert(name.parse().unwrap(), resolved);
         self
@@ -115,7 +116,8 @@ impl World {
             .with("many.shop", 9, &many.join(" "))
             .with("bare.shop", 10, "")
             .with("far.shop", 11, "80/http");
-        let (table, metrics) = (Arc::new(table), DnsMetrics::new());
+        let table = Arc::new(table);
+        let metrics = DnsMetrics::new();
         let server =
             DnsServer::bind(config, Arc::clone(&table) as Arc<dyn MeshNames>, metrics.clone())
                 .unwrap();

@@ -182,7 +182,8 @@ impl Http1Connection {
         B: Body<Data = Bytes> + Send + Unpin + 'static,
         B::Error: Send,
     {
-        let (request, guard) = (Arc::clone(&self.request), Arc::clone(&self.guard));
+        let request = Arc::clone(&self.request);
+        let guard = Arc::clone(&self.guard);
         let (response_done, over) = oneshot::channel();
         self.response_done = Some(response_done);
         tokio::spawn(async move {

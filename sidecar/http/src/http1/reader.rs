@@ -128,8 +128,8 @@ pub(super) fn parse_request(
     buffer: &mut BytesMut,
 ) -> Result<Option<Http1Head<Request<()>>>, Http1ParseError> {
     let Some(all) = take_head(buffer)? else { return Ok(None) };
-    let (mut parsed, mut storage) =
-        (httparse::Request::new(&mut []), [const { MaybeUninit::uninit() }; MAX_HEADER_COUNT]);
+    let mut parsed = httparse::Request::new(&mut []);
+    let mut storage = [const { MaybeUninit::uninit() }; MAX_HEADER_COUNT];
     let config = ParserConfig::default();
     expect_complete(
         config.parse_request_with_uninit_headers(&mut parsed, &all, &mut storage),
@@ -162,8 +162,8 @@ pub(super) fn parse_response(
     method: &Method,
 ) -> Result<Option<Http1Head<Response<()>>>, Http1ParseError> {
     let Some(all) = take_head(buffer)? else { return Ok(None) };
-    let (mut parsed, mut storage) =
-        (httparse::Response::new(&mut []), [const { MaybeUninit::uninit() }; MAX_HEADER_COUNT]);
+    let mut parsed = httparse::Response::new(&mut []);
+    let mut storage = [const { MaybeUninit::uninit() }; MAX_HEADER_COUNT];
     // Accept unambiguous deviations, as RFC 9112 sections 5.1 and 5.2 require of a proxy.
     let mut config = ParserConfig::default();
     config.allow_spaces_after_header_name_in_responses(true);

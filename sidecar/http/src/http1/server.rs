@@ -57,8 +57,8 @@ where
     F: Future<Output = Response<B>>,
     B: Body<Data = Bytes> + Unpin,
 {
-    let (mut reader, mut stop) =
-        (Http1Reader::new(socket.clone()), StopSignal { done: false, future: pin!(stop) });
+    let mut reader = Http1Reader::new(socket.clone());
+    let mut stop = StopSignal { done: false, future: pin!(stop) };
     loop {
         let (request, mut exchange, interim_rx) = match read_head(&mut reader, &mut stop).await {
             Ok(Some(head)) => begin_exchange(reader, head),
@@ -154,7 +154,8 @@ fn begin_exchange(
     } else {
         (None, None)
     };
-    let (method, version) = (message.method().clone(), message.version());
+    let method = message.method().clone();
+    let version = message.version();
     let expects_continue = headers.contains_key(EXPECT) && framing != BodyFraming::Empty;
     let exchange =
         Http1Exchange { method, version, keep_alive, expects_continue, returned_reader, tunnel };
@@ -321,7 +322,8 @@ async fn refuse(socket: &Http1Socket, invalid: Http1ParseError) -> HttpRefusal {
     let mut response = Response::new(Full::new(text));
     (*response.status_mut(), *response.headers_mut()) = (status, headers);
     let (_, returned_reader) = oneshot::channel();
-    let (method, version) = (Method::GET, Version::HTTP_11);
+    let method = Method::GET;
+    let version = Version::HTTP_11;
     let exchange = Http1Exchange {
         method,
         version,

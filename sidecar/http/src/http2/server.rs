@@ -46,7 +46,8 @@ where
         .initial_window_size(STREAM_WINDOW)
         .initial_connection_window_size(limits.connection_window);
     builder.max_header_list_size(MAX_HEADER_LIST_SIZE).max_concurrent_streams(limits.max_streams);
-    let (mut stop, mut ends) = (pin!(stop), false);
+    let mut stop = pin!(stop);
+    let mut ends = false;
     let handshake = tokio::select! {
         biased;
         handshake = timeout(HEADER_TIMEOUT, builder.handshake(io)) => handshake,
@@ -54,7 +55,8 @@ where
     };
     let Ok(connection) = handshake else { return Ok(()) };
     let mut connection = connection?;
-    let (mut requests, cancelled) = (0, Arc::new(AtomicU64::new(0)));
+    let mut requests = 0;
+    let cancelled = Arc::new(AtomicU64::new(0));
     loop {
         let accepted = tokio::select! {
             // Accept pending requests before sending GOAWAY, or a first request could be lost.

@@ -82,7 +82,8 @@ fn raw_frame(kind: HttpFrameKind, payload: &[u8]) -> Vec<u8> {
 fn read(
     chunks: impl IntoIterator<Item = Bytes>,
 ) -> Result<(Vec<MessagePiece>, bool), HttpFrameError> {
-    let (mut decoder, mut pieces) = (HttpFrameDecoder::default(), Vec::new());
+    let mut decoder = HttpFrameDecoder::default();
+    let mut pieces = Vec::new();
     for chunk in chunks {
         decoder.push(chunk);
         while let Some(piece) = decoder.next()? {

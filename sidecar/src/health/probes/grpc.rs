@@ -41,7 +41,8 @@ pub(super) async fn check(tcp: TcpStream, addr: SocketAddr, service: &str) -> io
 
 /// Encodes a request whose first field is `service`.
 fn request_body(service: &str) -> io::Result<Bytes> {
-    let (mut message, mut length) = (vec![0x0a], service.len());
+    let mut message = vec![0x0a];
+    let mut length = service.len();
     while length >= 0x80 {
         message.push(length.to_le_bytes()[0] | 0x80);
         length >>= 7;

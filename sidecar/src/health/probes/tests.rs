@@ -14,7 +14,8 @@ use tokio_util::sync::CancellationToken;
 const NODE: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 9);
 
 async fn answer(request: Request<Incoming>) -> http::Result<Response<Full<Bytes>>> {
-    let (response, has) = (Response::builder(), |name| request.headers().contains_key(name));
+    let response = Response::builder();
+    let has = |name| request.headers().contains_key(name);
     let response = match request.uri().path() {
         "/" if has("x-declared") && !has("x-forwarded-client-cert") => response,
         "/a/moved" => response.status(302).header(LOCATION, "../broken"),
@@ -65,7 +66,8 @@ async fn status(settings: &str, probe: &str, request: &str) -> u16 {
     tokio::spawn(server.with_routes(probe_routes(&config)).serve(CancellationToken::new()));
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind((NODE, 0).into()).unwrap();
-    let (mut tcp, mut response) = (socket.connect(addr).await.unwrap(), String::new());
+    let mut tcp = socket.connect(addr).await.unwrap();
+    let mut response = String::new();
     let headers = "connection: close\r\nx-declared: 1\r\nx-forwarded-client-cert: a";
     let request = format!("{request} HTTP/1.1\r\nhost: {addr}\r\n{headers}\r\n\r\n");
     tcp.write_all(request.as_bytes()).await.unwrap();
@@ -77,7 +79,8 @@ async fn status(settings: &str, probe: &str, request: &str) -> u16 {
 
 #[tokio::test]
 async fn a_probe_returns_only_the_status() {
-    let (port, closed) = (application().await, TcpSocket::new_v4().unwrap());
+    let port = application().await;
+    let closed = TcpSocket::new_v4().unwrap();
     closed.bind((NODE, 0).into()).unwrap();
     for (probe, expected) in [
         (format!("tcp:{port}"), 200),

@@ -61,8 +61,8 @@ impl OutsideServers {
 
 /// Connects to the first of `addrs` that accepts.
 pub(super) async fn connect_any(addrs: Vec<SocketAddr>) -> io::Result<TcpStream> {
-    let (mut untried, mut attempts) =
-        (addrs.into_iter().take(MAX_ATTEMPTS), FuturesUnordered::new());
+    let mut untried = addrs.into_iter().take(MAX_ATTEMPTS);
+    let mut attempts = FuturesUnordered::new();
     let mut last_error = ErrorKind::AddrNotAvailable.into();
     loop {
         attempts.extend(untried.next().map(|addr| connect_to(addr, None)));

@@ -67,7 +67,8 @@ impl OwnAddresses {
 
     /// The upstream for a configured or assigned port.
     pub(super) fn served(&self, config: &SidecarConfig, spec: &ServeSpec) -> AppUpstream {
-        let (ip, port) = (spec.upstream.ip(), spec.upstream.port());
+        let ip = spec.upstream.ip();
+        let port = spec.upstream.port();
         let is_assigned = is_localhost(ip) && !config.serve.contains(spec);
         let hides = config.inbound.loopback == LoopbackExposure::Hide
             && !config.inbound.loopback_ports.contains(&port);

@@ -18,7 +18,8 @@ impl PortPolicies<'_> {
         named: Option<(&ServiceName, PortKey)>,
         request: &AdmittedRequest,
     ) -> ChecksByPolicy {
-        let (policy, mut checks) = (self.inbound.policy.borrow(), ChecksByPolicy::new());
+        let policy = self.inbound.policy.borrow();
+        let mut checks = ChecksByPolicy::new();
         if !policy.has_external_checks() {
             return checks;
         }

@@ -174,7 +174,8 @@ impl<'a> PortPolicies<'a> {
         binding: &PortBinding,
         wanted: PortAccess<'_>,
     ) -> InboundDecision {
-        let (service, port) = (&binding.service, binding.port.key());
+        let service = &binding.service;
+        let port = binding.port.key();
         let decide =
             |operation: &Operation<'_>| policy.authorize_binding(self.caller, binding, operation);
         let request = match wanted {
@@ -183,14 +184,16 @@ impl<'a> PortPolicies<'a> {
             PortAccess::Request(request) => request,
         };
         let first = request.port_users.iter().find(|(of, _)| of == service);
-        let (headers, first) = (&request.head.headers, first.map(|(_, user)| &**user));
+        let headers = &request.head.headers;
+        let first = first.map(|(_, user)| &**user);
         match self.inbound.end_users.reverify(policy, service, headers, first, request.began) {
             Ok(user) => decide(&request.operation(port, user.as_ref())),
             Err(_) => {
                 let ruling = AccessOutcome::NotAllowed(
                     policy.enforced_jwt_policies(service).cloned().collect(),
                 );
-                let (caller, service) = (self.caller.id().clone(), service.clone());
+                let caller = self.caller.id().clone();
+                let service = service.clone();
                 let refused = Some(RefuseReason::Denied { caller, service, ruling });
                 InboundDecision { refused, access: None }
             }

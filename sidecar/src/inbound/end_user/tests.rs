@@ -34,7 +34,8 @@ fn policy(policies: &[(&str, Value)]) -> Arc<InboundPolicy> {
     let named: Vec<(PolicyName, _)> = policies.iter().enumerate().map(read).collect();
     let policies = named.iter().map(|(name, policy)| (name, policy));
     let rules = AccessRules::for_service(&service(), policies, Arc::default());
-    let (served, exported) = (BTreeMap::new(), BTreeMap::new());
+    let served = BTreeMap::new();
+    let exported = BTreeMap::new();
     Arc::new(InboundPolicy::new(
         "iad.mesh".parse().unwrap(),
         served,
@@ -78,7 +79,8 @@ async fn a_trusted_token_identifies_the_end_user() {
 
 #[tokio::test]
 async fn no_token_means_no_user_and_an_invalid_one_is_refused() {
-    let (ann, eve) = (Signer::new(), Signer::new());
+    let ann = Signer::new();
+    let eve = Signer::new();
     let policy = policy(&[("enforce", json!([ann.named()]))]);
     let good = format!("Bearer {}", ann.token(NOW + 60, &json!({})));
     let late = format!("Bearer {}", ann.token(NOW - 60, &json!({})));
@@ -109,13 +111,15 @@ async fn no_token_means_no_user_and_an_invalid_one_is_refused() {
 
 #[tokio::test]
 async fn only_policies_that_name_the_issuer_trust_its_token() {
-    let (ann, eve) = (Signer::new(), Signer::new());
+    let ann = Signer::new();
+    let eve = Signer::new();
     let mut elsewhere = eve.named();
     elsewhere["issuer"] = json!("https://else.example");
     let mut for_others = ann.named();
     for_others["audiences"] = json!(["theirs"]);
     let token = format!("Bearer {}", ann.token(NOW + 60, &json!({ "aud": "ours" })));
-    let (own, other) = (json!([ann.named()]), json!([elsewhere]));
+    let own = json!([ann.named()]);
+    let other = json!([elsewhere]);
     let both = json!([elsewhere, ann.named()]);
     let rows = [
         (vec![("enforce", own.clone()), ("enforce", other.clone())], Ok(vec!["p0.shop"])),
@@ -142,11 +146,10 @@ async fn unparsable_keys_verify_no_token() {
 
 #[tokio::test]
 async fn cached_tokens_are_dropped_on_expiry_and_policy_change() {
-    let (ann, eve) = (Signer::new(), Signer::new());
-    let (first, second) = (
-        policy(&[("enforce", json!([ann.named()]))]),
-        policy(&[("enforce", json!([eve.named()]))]),
-    );
+    let ann = Signer::new();
+    let eve = Signer::new();
+    let first = policy(&[("enforce", json!([ann.named()]))]);
+    let second = policy(&[("enforce", json!([eve.named()]))]);
     let fields = fields(&[&format!("Bearer {}", ann.token(NOW + 60, &json!({})))]);
     let users = users();
     let ask = |policy, now| {
@@ -222,8 +225,9 @@ async fn requests_pass_while_an_issuer_changes_its_keys() {
         rested(&users).await;
         let requests: Vec<_> = (0..20)
             .map(|number| {
-                let (users, policy, token) =
-                    (Arc::clone(&users), Arc::clone(&policy), tokens[number % 2].clone());
+                let users = Arc::clone(&users);
+                let policy = Arc::clone(&policy);
+                let token = tokens[number % 2].clone();
                 tokio::spawn(async move { arrives(&users, &policy, &token).await })
             })
             .collect();
@@ -235,7 +239,8 @@ async fn requests_pass_while_an_issuer_changes_its_keys() {
 
 #[tokio::test]
 async fn a_withdrawn_key_rejects_new_requests_but_not_open_ones() {
-    let (old, new) = (Signer::called("old"), Signer::called("new"));
+    let old = Signer::called("old");
+    let new = Signer::called("new");
     let login = Login::start(&[&old]).await;
     let users = asking(Some(login.ca_file()), PACE);
     let issuer = login.named();
@@ -309,11 +314,12 @@ async fn tokens_need_fetched_keys_which_outlive_the_issuer() {
 
 #[tokio::test]
 async fn a_token_waits_for_a_pending_fetch_despite_inline_keys() {
-    let (old, new) = (Signer::called("old"), Signer::called("new"));
+    let old = Signer::called("old");
+    let new = Signer::called("new");
     let login = Login::start(&[&new]).await;
     let token = new.token(NOW + 60, &json!({ "sub": "ann" }));
-    let (published, written) =
-        (("enforce", json!([login.named()])), ("enforce", json!([old.named()])));
+    let published = ("enforce", json!([login.named()]));
+    let written = ("enforce", json!([old.named()]));
     let gone = json!([{ "issuer": ISSUER, "jwksUri": "https://127.0.0.1:9/" }]);
     for policies in [
         vec![published.clone(), written.clone()],

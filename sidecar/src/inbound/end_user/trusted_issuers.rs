@@ -42,8 +42,8 @@ impl TrustedIssuers {
                     entry.trusting_policies.push(name.clone());
                     entry.enforced |= enforced;
                 } else {
-                    let (keys, trusting_policies) =
-                        (TrustedIssuerKeys::of(spec, published), vec![name.clone()]);
+                    let keys = TrustedIssuerKeys::of(spec, published);
+                    let trusting_policies = vec![name.clone()];
                     all.push(TrustedIssuer {
                         spec: Arc::new(spec.clone()),
                         keys,
@@ -68,7 +68,8 @@ impl TrustedIssuers {
         before: Option<&EndUser>,
     ) -> Result<Option<EndUser>, RejectedToken> {
         let mut enforced = false;
-        let (mut user, mut refused): (Option<EndUser>, Option<RejectedToken>) = (None, None);
+        let mut user: Option<EndUser> = None;
+        let mut refused: Option<RejectedToken> = None;
         for entry in &self.0 {
             let known = before
                 .filter(|user| user.issuers.iter().any(|spec| entry.matches(spec)))
@@ -142,7 +143,8 @@ impl TrustedIssuer {
                 expires_at: verified.expires_at.saturating_add(LEEWAY_SECS),
             }),
             (Err(error @ JwtError::UnknownKey { .. }), Some((source, state))) => {
-                let (issuer, uri) = (&issuer.issuer, source.uri());
+                let issuer = &issuer.issuer;
+                let uri = source.uri();
                 let unfetched = || {
                     format!(
                         "the keys of {issuer} could not be fetched from {uri}: see the log for the \

@@ -78,10 +78,8 @@ impl PeerResponder {
         head: &RequestHead,
         access: &mut AccessLogEntry,
     ) {
-        let (reason, text) = (
-            CloseCode::DeadlineExceeded.reason(),
-            "the application did not finish before the client's deadline",
-        );
+        let reason = CloseCode::DeadlineExceeded.reason();
+        let text = "the application did not finish before the client's deadline";
         if self.responded {
             access.record_failure(reason, &text);
             return self.writer.abort(CloseCode::DeadlineExceeded);
@@ -97,7 +95,8 @@ impl PeerResponder {
         format: ErrorFormat,
         access: &mut AccessLogEntry,
     ) {
-        let (reason, text) = ("upstream-closed", "the application reset the request");
+        let reason = "upstream-closed";
+        let text = "the application reset the request";
         access.record_failure(reason, &format!("{text} with HTTP/2 error code {code}"));
         if peer.supports_http_signals() {
             let mut parts = self.accept_frames();

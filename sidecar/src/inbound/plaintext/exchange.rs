@@ -62,7 +62,8 @@ impl PlaintextSession {
         upgrade: Option<RequestedUpgrade>,
     ) -> Response<AppBody> {
         self.begun.fetch_add(1, Relaxed);
-        let (metrics, drain) = (&self.call.proxy.admission.metrics, &self.call.proxy.drain);
+        let metrics = &self.call.proxy.admission.metrics;
+        let drain = &self.call.proxy.drain;
         let mut access =
             AccessLogEntry::for_request(TrafficDirection::Inbound, metrics, drain.guard());
         self.call.describe(&mut access);
@@ -115,7 +116,8 @@ impl PlaintextSession {
     /// caller can keep the bodies from being polled.
     async fn watch_policies(self: Arc<Self>, request: Arc<AdmittedRequest>) {
         let inbound = self.call.proxy.mesh.wait().await;
-        let (policies, wanted) = (self.call.policies(inbound), PortAccess::Request(&request));
+        let policies = self.call.policies(inbound);
+        let wanted = PortAccess::Request(&request);
         let refused = wait_policy_refusal(inbound, |policy| policies.revokes(policy, wanted)).await;
         // another request may have been denied first
         let _ = self.revoked.set(refused.detail);
@@ -130,7 +132,8 @@ impl PlaintextSession {
         exchange: &mut PlaintextExchange,
     ) -> Result<Response<AppBody>, UpstreamRequestError> {
         let wanted = Arc::new(());
-        let (mut body, mut sent) = (ReplayBody::new(body, &wanted), 0);
+        let mut body = ReplayBody::new(body, &wanted);
+        let mut sent = 0;
         loop {
             let (mut sender, reused) = self.connect(head.version).await?;
             if sent == 0 {

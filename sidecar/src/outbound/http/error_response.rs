@@ -128,7 +128,8 @@ pub(in crate::outbound) async fn refuse_with_response(
         let format = ErrorFormat::for_request(request.headers());
         std::future::ready(refusal_response(&refusal, RefusingHop::Client, format))
     };
-    let (tcp, stop) = (accepted.tcp, pin!(responded.cancelled()));
+    let tcp = accepted.tcp;
+    let stop = pin!(responded.cancelled());
     let served = async {
         if is_http2(&tcp).await {
             drop(

@@ -150,7 +150,8 @@ impl RequestOpener {
     ) -> Result<Self, HeadError> {
         // over HTTP/2, tunneled bytes are an ordinary body
         let tunnel = head.may_tunnel() && head.version != Version::HTTP_2;
-        let (sent, idempotent) = (vec![frame(head)?], head.is_idempotent());
+        let sent = vec![frame(head)?];
+        let idempotent = head.is_idempotent();
         Ok(Self {
             sent,
             bytes: 0,

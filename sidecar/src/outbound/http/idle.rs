@@ -63,7 +63,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_time_without_an_open_request_counts() {
-        let (requests, limit) = (RequestTracker::default(), Duration::from_secs(8));
+        let requests = RequestTracker::default();
+        let limit = Duration::from_secs(8);
         let open = requests.begin(None);
         drop(requests.begin(None));
         assert!(timeout(10 * limit, requests.idle(limit)).await.is_err());

@@ -36,7 +36,8 @@ impl RequestProxy {
         io: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         version: Version,
     ) -> Result<(), HttpRefusal> {
-        let (requests, settings) = (RequestTracker::default(), &client.port.settings);
+        let requests = RequestTracker::default();
+        let settings = &client.port.settings;
         let keep_alive = settings.keep_alive_timeout.get();
         let stop = pin!(async {
             tokio::select! {
@@ -47,7 +48,8 @@ impl RequestProxy {
         let stop = poll_when_woken(stop);
         let handle = |request, interim, connection: Option<ClientConnection>, upgrade| {
             let open = requests.begin(connection.as_ref());
-            let (interim, caller) = (InterimForwarder::new(interim), CallerKind::Outside);
+            let interim = InterimForwarder::new(interim);
+            let caller = CallerKind::Outside;
             let context = HttpClientContext {
                 from: Some(client.peer),
                 caller,
@@ -68,8 +70,8 @@ impl RequestProxy {
                     served.await.err().filter(|error| !error.is_io() && !error.is_remote())?;
                 return Some(HttpRefusal { reason: "bad-request", text: error.to_string() });
             }
-            let (socket, connection) =
-                (Http1Socket::layered(Arc::clone(&client.tcp), io), ClientConnection::default());
+            let socket = Http1Socket::layered(Arc::clone(&client.tcp), io);
+            let connection = ClientConnection::default();
             let served = serve_http1(socket, stop, |request, context| {
                 handle(request, context.interim, Some(connection.clone()), context.upgrade)
             });
@@ -91,7 +93,8 @@ impl RequestProxy {
         mut context: HttpClientContext,
         mut open: OpenRequestGuard,
     ) -> Response<ProxyResponseBody> {
-        let (version, is_head) = (request.version(), request.method() == Method::HEAD);
+        let version = request.version();
+        let is_head = request.method() == Method::HEAD;
         let mut response = match client.admit(&mut request) {
             Ok(IngressRequest { target: HostTarget { mut route, assigned, .. }, from, permit }) => {
                 context.assigned = assigned;
@@ -132,7 +135,8 @@ impl RequestProxy {
         request: &Request<AppBody>,
         HttpRefusal { reason, text }: HttpRefusal,
     ) -> Response<ProxyResponseBody> {
-        let (metrics, guard) = (&self.admission.metrics, self.admission.drain.guard());
+        let metrics = &self.admission.metrics;
+        let guard = self.admission.drain.guard();
         let mut access = AccessLogEntry::for_request(TrafficDirection::Outbound, metrics, guard);
         (access.src, access.src_addr) = (Some(self.streams.identity()), Some(client.peer));
         access.record_request(HttpLogFields::from_request(request), request.headers());

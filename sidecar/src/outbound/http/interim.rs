@@ -24,7 +24,8 @@ impl InterimForwarder {
 
     /// Sends `100 Continue`.
     pub(super) fn send_continue(&self) {
-        let (status, headers) = (StatusCode::CONTINUE, HeaderMap::new());
+        let status = StatusCode::CONTINUE;
+        let headers = HeaderMap::new();
         self.forward(ResponseHead::new(status, headers, false));
     }
 

@@ -41,7 +41,9 @@ impl MirrorSender {
     ) {
         for route in routes {
             let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else { return };
-            let (sender, request, route) = (Arc::clone(self), request.clone(), route.clone());
+            let sender = Arc::clone(self);
+            let request = request.clone();
+            let route = route.clone();
             tokio::spawn(async move {
                 tokio::select! {
                     _ = timeout(MIRROR_TIMEOUT, sender.send_mirror(request, route, trace)) => {}

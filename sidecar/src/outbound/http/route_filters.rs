@@ -127,7 +127,8 @@ async fn buffer(body: &mut AppBody, limit: usize) -> Result<Bytes, LocalResponse
 }
 
 async fn copy_body(body: &mut AppBody, limit: usize) -> Result<Bytes, LocalResponse> {
-    let (mut data, mut trailers) = (Vec::new(), None);
+    let mut data = Vec::new();
+    let mut trailers = None;
     while let Some(frame) = body.frame().await {
         match frame.map_err(|error| LocalResponse::new("bad-request", &error))?.into_data() {
             Ok(more) if data.len() + more.len() <= limit => data.extend_from_slice(&more),

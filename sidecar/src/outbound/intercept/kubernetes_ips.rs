@@ -88,7 +88,8 @@ impl KubernetesIps {
 
     /// The service that `ip` belongs to, if any.
     pub(super) async fn service(&self, ip: IpAddr) -> Option<FoundService> {
-        let (known, ranges) = (self.known.get(ip), self.ranges.as_ref());
+        let known = self.known.get(ip);
+        let ranges = self.ranges.as_ref();
         if ranges.is_some_and(|ranges| ranges.api_server == ip)
             || known.is_none() && !ranges?.contains(ip)
         {

@@ -29,7 +29,8 @@ pub(super) struct OutsideCall<'a> {
 
 impl<'a> OutsideCall<'a> {
     pub(super) fn new(control: &'a EgressControl, addr: SocketAddr) -> Self {
-        let (names, search) = (control.hosts.names(addr.ip()), control.hosts.search.clone());
+        let names = control.hosts.names(addr.ip());
+        let search = control.hosts.search.clone();
         Self { control, to: OutsideDestination { addr, names, stated: None, search } }
     }
 
@@ -106,7 +107,8 @@ impl<'a> OutsideCall<'a> {
     /// Decides about a connection that has been made directly, and so cannot move to an exit.
     async fn check_direct(&mut self) -> Result<(), OutboundError> {
         let Some(exit) = self.decide().await? else { return Ok(()) };
-        let (host, port) = (self.to.host(), self.to.addr.port());
+        let host = self.to.host();
+        let port = self.to.addr.port();
         Err(OutboundError::OutsideDenied(format!(
             "egress policies allow port {port} of {host} only via {exit}: connect again"
         )))

@@ -45,7 +45,9 @@ impl PodViews {
         let sender = Arc::new(sender);
         views.insert(key.clone(), Arc::clone(&sender));
         drop(views);
-        let (this, name, names) = (self.clone(), Arc::clone(name), Arc::clone(names));
+        let this = self.clone();
+        let name = Arc::clone(name);
+        let names = Arc::clone(names);
         tokio::spawn(async move { this.follow(key, sender, name, all, names).await });
         Ok(Some(view))
     }
@@ -212,8 +214,8 @@ mod tests {
         let cluster = Arc::new(Cluster { endpoints: watch::channel(None).0, at: Mutex::default() });
         cluster.sender(Some(3), &[1, 2]);
         let names = NameTable::new(Arc::clone(&cluster) as _, 8, mpsc::channel(1).0);
-        let (name, pods) =
-            (names.find("db.shop".parse().unwrap()).await.unwrap(), PodViews::default());
+        let name = names.find("db.shop".parse().unwrap()).await.unwrap();
+        let pods = PodViews::default();
         assert!(
             pods.view(&name, [10, 1, 0, 8].into(), &names).await.unwrap().is_none(),
             "it is in no mesh"

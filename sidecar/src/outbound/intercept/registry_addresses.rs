@@ -30,7 +30,8 @@ pub(crate) struct RegistryAddresses {
 impl RegistryAddresses {
     /// The first summary is expected `within` this time.
     pub(crate) fn new(saved: Option<AddressSummary>, own: Vec<IpAddr>, within: Duration) -> Self {
-        let (control, services) = (SetOnce::new(), ServiceRanges::from_environment());
+        let control = SetOnce::new();
+        let services = ServiceRanges::from_environment();
         Self { control, waits_until: Instant::now() + within, saved, services, own }
     }
 
@@ -76,7 +77,8 @@ impl RegistryAddresses {
 
     /// From when `addr` counts as outside the mesh if no summary arrives.
     fn outside_from(&self, addr: SocketAddr) -> Option<Instant> {
-        let (ip, services) = (addr.ip(), self.services.as_ref());
+        let ip = addr.ip();
+        let services = self.services.as_ref();
         if is_link_local(ip) || services.is_some_and(|services| services.api_server == ip) {
             return Some(Instant::now());
         }

@@ -148,7 +148,8 @@ async fn an_idle_passthrough_connection_ends() {
     is_reset(&mut client).await;
     is_reset(&mut server).await;
     world.ended("idle-timeout").await;
-    let (used, entrance) = (world.bytes(), &world.captured.admission);
+    let used = world.bytes();
+    let entrance = &world.captured.admission;
     assert_eq!(
         (used, entrance.permits.available_permits()),
         ((5, 3), entrance.limits.max_connections as usize)

@@ -71,7 +71,8 @@ impl VipListeners {
         range: VipRange,
         sockets: VipSockets,
     ) -> Self {
-        let (outbound, flows) = (Arc::clone(connections), Arc::clone(flows));
+        let outbound = Arc::clone(connections);
+        let flows = Arc::clone(flows);
         Self { outbound, flows, runtime, families, range, sockets, open: Mutex::default() }
     }
 
@@ -213,7 +214,8 @@ impl VipListeners {
         } else {
             let (listener, handover) = self.sockets.tcp(addr, name.is_requested())?;
             // the table owns the name; its listeners close when it is evicted
-            let (outbound, name) = (Arc::clone(&self.outbound), Arc::downgrade(name));
+            let outbound = Arc::clone(&self.outbound);
+            let name = Arc::downgrade(name);
             Ok(self.spawn(
                 format!("vip {addr}"),
                 held(handover),
@@ -230,7 +232,8 @@ impl VipListeners {
         work: impl Future<Output = io::Result<()>> + Send + 'static,
     ) -> VipListener {
         let stop = CancellationToken::new();
-        let (stopped, ownership) = (stop.clone(), self.runtime.ownership.clone());
+        let stopped = stop.clone();
+        let ownership = self.runtime.ownership.clone();
         self.runtime.tasks.spawn_on(&self.runtime.data, name, async move {
             if !ownership.acquired(&stopped).await {
                 return Ok(());

@@ -74,7 +74,8 @@ impl PeerPool {
 
     /// Returns when `cluster` responds or has no endpoints left.
     async fn dial_until_reachable(&self, cluster: ClusterId, targets: &ProbeTargets) {
-        let (began, mut pause) = (Instant::now(), INITIAL_BACKOFF);
+        let began = Instant::now();
+        let mut pause = INITIAL_BACKOFF;
         while let Some(dial) = targets.random_target(cluster) {
             match self.connector.connect(&dial, PROBE_TIMEOUT, &|_, _| ()).await {
                 Ok((peer, hello)) => {

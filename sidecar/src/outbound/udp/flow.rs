@@ -204,7 +204,8 @@ impl StreamOpener for FlowOpener<'_> {
         _meter: &ByteMeter,
         may_abandon: bool,
     ) -> Result<OpenedFlow, OpenAttemptError> {
-        let (flow, mut stream) = (self.flow, RelayStream::new(halves));
+        let flow = self.flow;
+        let mut stream = RelayStream::new(halves);
         let peer = lease.peer();
         let failed = |reason: &'static str, text: String| OpenAttemptError {
             failure: OutboundError::Connection { endpoint: peer.to_string(), reason, text },

@@ -46,10 +46,12 @@ impl Forwarder {
         socket2::SockRef::from(&socket).set_recv_buffer_size(4 << 20).unwrap();
         // bounds how long the thread outlives the test
         socket.set_read_timeout(Some(Duration::from_millis(50))).unwrap();
-        let (addr, stop) = (socket.local_addr().unwrap(), Arc::new(AtomicBool::new(false)));
+        let addr = socket.local_addr().unwrap();
+        let stop = Arc::new(AtomicBool::new(false));
         let clusters = clusters.iter().map(|cluster| (cluster.facts.id, cluster.keys())).collect();
         let tables = Arc::new(Mutex::new(Tables { clusters, ..Tables::default() }));
-        let (shared, stopped) = (Arc::clone(&tables), Arc::clone(&stop));
+        let shared = Arc::clone(&tables);
+        let stopped = Arc::clone(&stop);
         let (delayed, due) =
             std::sync::mpsc::sync_channel::<(Instant, Vec<u8>, SocketAddr)>(100_000);
         let later = socket.try_clone().unwrap();
@@ -150,7 +152,8 @@ impl Tables {
         }
         self.addrs.insert((probe.cluster, WorkloadId(probe.sender)), from);
         self.tags.insert(tag(WorkloadId(probe.sender)), WorkloadId(probe.sender));
-        let (scope, seq) = (probe.scope, probe.seq);
+        let scope = probe.scope;
+        let seq = probe.seq;
         let state = ResponderState::Ready;
         Some(
             ProbeReply {

@@ -80,8 +80,10 @@ pub(in crate::tests) struct RemotePair {
 
 /// Starts a pair with these top-level `settings` for the client and the server.
 pub(in crate::tests) async fn remote_pair(upstream: SocketAddr, settings: [&str; 2]) -> RemotePair {
-    let (iad, phx) = (Cluster::new("iad", 1), Cluster::new("phx", 2));
-    let (forwarder, trusts) = (Forwarder::start(&[&iad, &phx]), [&iad, &phx]);
+    let iad = Cluster::new("iad", 1);
+    let phx = Cluster::new("phx", 2);
+    let forwarder = Forwarder::start(&[&iad, &phx]);
+    let trusts = [&iad, &phx];
     let node = |cluster, instance, account, upstream| Setup {
         forwarder: &forwarder,
         cluster,

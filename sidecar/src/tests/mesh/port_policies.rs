@@ -31,7 +31,8 @@ impl Pod {
     /// Starts a server with this `[inbound]` table, whose plaintext proxy knows no policies yet.
     pub(in crate::tests) async fn start(upstream: SocketAddr, inbound: &str) -> Self {
         let cluster = Cluster::new("iad", 1);
-        let (forwarder, trusts) = (Forwarder::start(&[&cluster]), [&cluster]);
+        let forwarder = Forwarder::start(&[&cluster]);
+        let trusts = [&cluster];
         let client = Setup {
             forwarder: &forwarder,
             cluster: &cluster,
@@ -45,10 +46,12 @@ impl Pod {
         let server = Setup { instance: 2, account: "pay", upstream: Some(upstream), ..client };
         let settings = format!("overlay = '{POD}'\n[inbound]\n{inbound}");
         let config = server.config(&settings, "");
-        let (client, server) = (client.start().await, server.start_configured(&settings, "").await);
+        let client = client.start().await;
+        let server = server.start_configured(&settings, "").await;
         let admission = server.outbound.admission.clone();
         let proxy = Arc::new(PlaintextProxy::new(&config, admission, server.drain()));
-        let ((listener, plain), captured) = (application().await, Arc::clone(&proxy));
+        let (listener, plain) = application().await;
+        let captured = Arc::clone(&proxy);
         tokio::spawn(async move {
             while let Ok((tcp, from)) = listener.accept().await {
                 tokio::spawn(captured.serve(tcp, from, upstream));
@@ -64,7 +67,8 @@ impl Pod {
 
     /// Sets the policies of `new.shop`; `None` if they are unknown.
     pub(in crate::tests) fn policies(&self, policies: Option<&[Value]>) {
-        let (twin, name): (ServiceName, _) = ("new.shop".parse().unwrap(), "a.b".parse().unwrap());
+        let twin: ServiceName = "new.shop".parse().unwrap();
+        let name = "a.b".parse().unwrap();
         let mut access = BTreeMap::from([(super::service(), AccessRules::default())]);
         if let Some(policies) = policies {
             let all: Vec<Arc<AccessPolicy>> = serde_json::from_value(json!(policies)).unwrap();
@@ -80,8 +84,8 @@ impl Pod {
 
     /// Opens a listener of the client for `port` of `service`.
     pub(in crate::tests) async fn through_mesh(&self, service: &str, port: u16) -> SocketAddr {
-        let (service, mut offer): (ServiceName, _) =
-            (service.parse().unwrap(), self.cluster.offer("pay"));
+        let service: ServiceName = service.parse().unwrap();
+        let mut offer = self.cluster.offer("pay");
         offer.ports = vec![port.to_string().parse().unwrap()].try_into().unwrap();
         offer.endpoints = vec![self.cluster.endpoint(2)];
         let Node { view, outbound, .. } = &self.client;

@@ -121,7 +121,8 @@ fn encode_requests(encoder: &mut DescriptorEncoder<'_>, all: &[PairSeries<'_>]) 
 }
 
 fn encode_waiting(encoder: &mut DescriptorEncoder<'_>, all: &[PairSeries<'_>]) -> fmt::Result {
-    let (pairs, now) = (all.iter().filter(|(_, pair)| pair.key.has_requests()), Instant::now());
+    let pairs = all.iter().filter(|(_, pair)| pair.key.has_requests());
+    let now = Instant::now();
     let pairs: Vec<_> = pairs
         .map(|(labels, pair)| (labels.as_slice(), waiting::summarize(&pair.live, now)))
         .collect();

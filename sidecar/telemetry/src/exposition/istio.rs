@@ -42,7 +42,8 @@ fn labels(pair: &LabeledPair, local: &ObservingWorkload) -> SeriesLabels {
         ObservedBy::Client => ("source", UNKNOWN),
         ObservedBy::Server => ("destination", "mutual_tls"),
     };
-    let (service, missing) = (pair.service.as_ref(), missing(pair));
+    let service = pair.service.as_ref();
+    let missing = missing(pair);
     let host = service.map(|service| format!("{service}.svc.cluster.local"));
     vec![
         ("reporter", reporter.to_owned()),

@@ -12,7 +12,8 @@ const LABELS: &str =
 
 #[test]
 fn a_caller_is_resolved_once_and_counted_with_its_outcomes() {
-    let ((sink, metrics), call) = (sidecar(MetricsNaming::Causeway), ExampleCall::new());
+    let (sink, metrics) = sidecar(MetricsNaming::Causeway);
+    let call = ExampleCall::new();
     let reasons = ["done", "tcp-reset", "done"];
     let begun =
         reasons.map(|_| sink.begin(&call.connection().parties, Some(Duration::from_millis(2))));
@@ -49,7 +50,8 @@ fn a_caller_is_resolved_once_and_counted_with_its_outcomes() {
 
 #[test]
 fn a_mirror_counts_only_by_caller() {
-    let ((sink, metrics), call) = (sidecar(MetricsNaming::Causeway), ExampleCall::new());
+    let (sink, metrics) = sidecar(MetricsNaming::Causeway);
+    let call = ExampleCall::new();
     let traffic = sink.begin(&call.request().parties, None);
     sink.record_mirror(&TrafficRecord { begun: Some((&traffic, "done")), ..call.request() });
     assert_eq!(values(&metrics, "causeway_sidecar_service_request_outcomes_total", LABELS), [1.0]);
@@ -58,7 +60,8 @@ fn a_mirror_counts_only_by_caller() {
 
 #[test]
 fn the_number_of_callers_is_bounded() {
-    let ((sink, metrics), call) = (sidecar(MetricsNaming::Causeway), ExampleCall::new());
+    let (sink, metrics) = sidecar(MetricsNaming::Causeway);
+    let call = ExampleCall::new();
     let parties = call.connection().parties;
     for caller in 0..MAX_LABELED_CALLERS + 100 {
         let caller = format!("spiffe://iad.mesh/ns/shop/sa/web{caller}").parse().unwrap();
@@ -94,7 +97,8 @@ fn totals_by_caller_outlast_the_limit_and_the_expiry_of_pairs() {
 
 #[test]
 fn a_call_ends_in_the_totals_in_which_it_began() {
-    let ((sink, metrics), call) = (sidecar(MetricsNaming::Causeway), ExampleCall::new());
+    let (sink, metrics) = sidecar(MetricsNaming::Causeway);
+    let call = ExampleCall::new();
     let parties = call.request().parties;
     for parties in [
         parties,

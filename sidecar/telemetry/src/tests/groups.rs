@@ -14,7 +14,8 @@ fn groups(sink: &TrafficSink) -> BTreeMap<String, u64> {
 
 #[test]
 fn ids_in_paths_are_replaced() {
-    let (sink, call) = (TrafficSink::default(), ExampleCall::new());
+    let sink = TrafficSink::default();
+    let call = ExampleCall::new();
     for (path, pattern) in [
         ("/", "GET /"),
         ("/v1beta1/oauth2/7/", "GET /v1beta1/oauth2/{id}/"),
@@ -28,7 +29,8 @@ fn ids_in_paths_are_replaced() {
 
 #[test]
 fn the_number_of_groups_is_bounded_and_no_request_is_lost() {
-    let (sink, call) = (TrafficSink::default(), ExampleCall::new());
+    let sink = TrafficSink::default();
+    let call = ExampleCall::new();
     let send = |call: &ExampleCall, template: &str, status| {
         for number in 0..100 {
             let path = template.replace('#', &format!("n{number}"));
@@ -48,7 +50,8 @@ fn the_number_of_groups_is_bounded_and_no_request_is_lost() {
 
 #[test]
 fn unknown_grpc_methods_get_no_group() {
-    let (sink, call) = (TrafficSink::default(), ExampleCall::new());
+    let sink = TrafficSink::default();
+    let call = ExampleCall::new();
     let mut record = TrafficRecord { method: Some("POST"), ..call.request() };
     record.parties.protocol = Protocol::Grpc;
     // UNIMPLEMENTED, and NOT_FOUND from a method that exists
@@ -62,7 +65,8 @@ fn unknown_grpc_methods_get_no_group() {
 
 #[test]
 fn hidden_paths_leave_the_routes() {
-    let (sink, call) = (TrafficSink::default(), ExampleCall::new());
+    let sink = TrafficSink::default();
+    let call = ExampleCall::new();
     sink.set_report_paths(false);
     sink.record(&TrafficRecord { route: Some((&call.service, "canary")), ..call.request() });
     assert_eq!(groups(&sink), [("canary".to_owned(), 1)].into());
@@ -70,8 +74,10 @@ fn hidden_paths_leave_the_routes() {
 
 #[test]
 fn only_requests_for_paths_that_respond_sooner_become_overdue() {
-    let ((sink, metrics), call) = (sidecar(MetricsNaming::Causeway), ExampleCall::new());
-    let (start, poll) = (Instant::now(), TrafficRecord { path: Some("/poll"), ..call.request() });
+    let (sink, metrics) = sidecar(MetricsNaming::Causeway);
+    let call = ExampleCall::new();
+    let start = Instant::now();
+    let poll = TrafficRecord { path: Some("/poll"), ..call.request() };
     sink.record(&call.request());
     let guards = [(call.request(), true), (call.request(), false), (poll, true)]
         .map(|(record, is_sent)| sink.wait(&record, start, is_sent));

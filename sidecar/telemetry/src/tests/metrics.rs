@@ -12,7 +12,8 @@ const REQUESTS: &str = "causeway_traffic_requests_total";
 
 #[test]
 fn requests_are_counted_with_both_ends_and_their_outcome() {
-    let ((sink, metrics), call) = (sidecar(MetricsNaming::Causeway), ExampleCall::new());
+    let (sink, metrics) = sidecar(MetricsNaming::Causeway);
+    let call = ExampleCall::new();
     sink.record(&call.request());
     sink.record(&call.request());
     sink.record(&TrafficRecord { status: Some(500), attempts: 3, ..call.request() });
@@ -48,7 +49,8 @@ fn requests_are_counted_with_both_ends_and_their_outcome() {
 
 #[test]
 fn connections_and_their_bytes_are_counted_while_they_are_open() {
-    let ((sink, metrics), call) = (sidecar(MetricsNaming::Istio), ExampleCall::new());
+    let (sink, metrics) = sidecar(MetricsNaming::Istio);
+    let call = ExampleCall::new();
     sink.record(&TrafficRecord { reason: "no-endpoint", bytes_to_client: 0, ..call.connection() });
     let open = sink.open(&call.connection().parties);
     open.add_to_client(7);
@@ -83,8 +85,8 @@ fn only_the_client_counts_bytes_between_zones_and_regions() {
         record.parties.side = ObservedBy::Server;
         sink.record(&record);
     }
-    let (zones, regions) =
-        ("causeway_traffic_cross_zone_bytes_total", "causeway_traffic_cross_region_bytes_total");
+    let zones = "causeway_traffic_cross_zone_bytes_total";
+    let regions = "causeway_traffic_cross_region_bytes_total";
     assert_eq!(values(&metrics, zones, ""), [3.0, 100.0]);
     assert_eq!(values(&metrics, zones, r#"to_region="east",to_zone="e2""#), [3.0]);
     assert_eq!(values(&metrics, regions, ""), [3.0, 100.0]);
@@ -140,7 +142,8 @@ fn text_from_peers_cannot_forge_or_repeat_series() {
 
 #[test]
 fn pairs_beyond_the_limit_count_as_other_until_idle_ones_expire() {
-    let ((sink, metrics), start) = (sidecar(MetricsNaming::Causeway), Instant::now());
+    let (sink, metrics) = sidecar(MetricsNaming::Causeway);
+    let start = Instant::now();
     let call = |number: usize| ExampleCall::to(&format!("s{number}.shop"));
     let _open = sink.open(&call(0).connection().parties);
     (1..MAX_LABELED_PAIRS + 10).for_each(|number| _ = sink.record(&call(number).request()));

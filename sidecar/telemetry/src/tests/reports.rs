@@ -20,7 +20,8 @@ fn is_ready(future: impl Future) -> bool {
 
 #[test]
 fn a_report_has_the_traffic_since_the_previous_one() {
-    let (sink, call) = (TrafficSink::default(), ExampleCall::new());
+    let sink = TrafficSink::default();
+    let call = ExampleCall::new();
     assert!(!is_ready(sink.has_traffic()));
     sink.record(&call.request());
     sink.record(&TrafficRecord { status: Some(500), attempts: 2, ..call.request() });
@@ -42,7 +43,8 @@ fn a_report_has_the_traffic_since_the_previous_one() {
 
 #[test]
 fn an_open_connection_is_reported_once_and_its_bytes_as_they_flow() {
-    let (sink, call) = (TrafficSink::default(), ExampleCall::new());
+    let sink = TrafficSink::default();
+    let call = ExampleCall::new();
     let counts = || {
         let rows = take(&sink).rows;
         rows.iter().map(|row| (row.counts.connections, row.counts.bytes_to_server)).next()
@@ -59,7 +61,8 @@ fn an_open_connection_is_reported_once_and_its_bytes_as_they_flow() {
 
 #[test]
 fn a_server_reports_its_callers_and_only_the_services_that_it_serves() {
-    let (sink, call) = (TrafficSink::default(), ExampleCall::new());
+    let sink = TrafficSink::default();
+    let call = ExampleCall::new();
     let mut record = call.request();
     (record.parties.side, record.parties.is_known_service) = (ObservedBy::Server, false);
     sink.record(&record);
@@ -72,7 +75,8 @@ fn a_server_reports_its_callers_and_only_the_services_that_it_serves() {
 
 #[test]
 fn a_crowded_report_loses_details_before_counts() {
-    let ((sink, metrics), call) = (sidecar(MetricsNaming::Causeway), ExampleCall::new());
+    let (sink, metrics) = sidecar(MetricsNaming::Causeway);
+    let call = ExampleCall::new();
     for number in 0..100 {
         let call = ExampleCall::to(&format!("made-up-{number}.shop"));
         let mut record = call.request();
@@ -97,7 +101,8 @@ fn a_crowded_report_loses_details_before_counts() {
 
 #[test]
 fn taps_select_a_bounded_number_of_records_until_their_lease_ends() {
-    let (sink, call) = (TrafficSink::default(), ExampleCall::new());
+    let sink = TrafficSink::default();
+    let call = ExampleCall::new();
     let path = format!("/\u{1b}{}", "é".repeat(MAX_TEXT));
     let failed = TrafficRecord { status: Some(503), path: Some(&path), ..call.request() };
     let taps = || Taps { filters: vec![TapFilter { only_failed: true, ..TapFilter::default() }] };
@@ -122,7 +127,8 @@ fn taps_select_a_bounded_number_of_records_until_their_lease_ends() {
 
 #[test]
 fn paths_can_be_kept_from_gateways() {
-    let (sink, call) = (TrafficSink::default(), ExampleCall::new());
+    let sink = TrafficSink::default();
+    let call = ExampleCall::new();
     sink.set_report_paths(false);
     let failed = TrafficRecord { reason: "denied", detail: "GET /cart", ..call.request() };
     let tap = |filter| {

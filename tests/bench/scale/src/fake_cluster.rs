@@ -111,7 +111,8 @@ impl Peer {
     async fn once(&self, node: u64, gateway: SocketAddr) -> Option<Never> {
         let connection = self.connect(NodeId(node), gateway).await?;
         let (send, receive) = connection.open_bi().await.ok()?;
-        let (mut writer, mut reader) = (FrameWriter::new(send), FrameReader::new(receive));
+        let mut writer = FrameWriter::new(send);
+        let mut reader = FrameReader::new(receive);
         let unix_time = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
         let hello = LinkHello {
             version: VersionInfo::current(),

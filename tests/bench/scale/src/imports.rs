@@ -28,14 +28,17 @@ pub(crate) fn run(args: &Args, figures: &mut Figures) {
 fn full_sync(args: &Args, gateways: u64, of: &str, figures: &mut Figures) {
     let resident = process::pss(std::process::id());
     let mut peers = Vec::with_capacity(args.clusters as usize);
-    let (mut sync, mut bytes, mut sent_bytes) = (Duration::ZERO, 0, 0);
+    let mut sync = Duration::ZERO;
+    let mut bytes = 0;
+    let mut sent_bytes = 0;
     for cluster in 0..args.clusters {
         let exporter = exporter(cluster, args.services);
         let mut frames = encoded(exporter.snapshot()).to_vec();
         frames.extend_from_slice(&encoded([exporter.digest()]));
         sent_bytes += frames.len();
         drop(exporter);
-        let (before, begun) = (memory::in_use(), process::thread_worked());
+        let before = memory::in_use();
+        let begun = process::thread_worked();
         let mut imports = PeerImports::new(ImportRules::new(facts(cluster)));
         let nodes: Vec<NodeId> = (1..=gateways).map(NodeId).collect();
         // Half of the senders connect at once, the rest later.
@@ -106,9 +109,12 @@ fn changes(args: &Args, figures: &mut Figures) {
     const ROUNDS: u32 = 100;
     let mut exporter = exporter(0, args.services);
     let mut imports = PeerImports::new(ImportRules::new(facts(0)));
-    let (now, node) = (Instant::now(), NodeId(1));
+    let now = Instant::now();
+    let node = NodeId(1);
     receive(&mut imports, now, &[node], &encoded(exporter.snapshot()));
-    let (mut adding, mut taking, mut size) = (Duration::ZERO, Duration::ZERO, 0);
+    let mut adding = Duration::ZERO;
+    let mut taking = Duration::ZERO;
+    let mut size = 0;
     for round in 0..ROUNDS {
         let (_, have) = exporter.position();
         let mut desired = all(0, args.services);

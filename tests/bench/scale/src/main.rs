@@ -65,7 +65,8 @@ fn inside(args: &Args, scenario: Scenario) -> ExitCode {
 /// Runs each scenario in turn in its own process, and prints the results.
 fn outside(args: &Args) -> ExitCode {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let (mut all, mut failed) = (Figures::default(), Vec::new());
+    let mut all = Figures::default();
+    let mut failed = Vec::new();
     for scenario in args.scenarios() {
         eprintln!("== {}", scenario.name());
         let file = folder.path().join(scenario.name());

@@ -32,7 +32,8 @@ pub(crate) fn run(args: &Args, figures: &mut Figures) {
 }
 
 fn one(args: &Args, gateways: u64, figures: &mut Figures) {
-    let (mesh, runtime) = (Mesh::new("scale-gateway"), Runtime::new().unwrap());
+    let mesh = Mesh::new("scale-gateway");
+    let runtime = Runtime::new().unwrap();
     let cluster = mesh.cluster("iad").flag("--log", "warn").start();
     let admin = Admin::of("iad", &mesh.path("contexts/iad.toml"));
     let pid = cluster.gateways[0].process.pid();
@@ -43,7 +44,9 @@ fn one(args: &Args, gateways: u64, figures: &mut Figures) {
     let peers = link(args, gateways, &runtime, &cluster, &admin, &counts);
     std::thread::sleep(QUIET);
 
-    let (resident, worked, begun) = (process::pss(pid), process::worked(pid), Instant::now());
+    let resident = process::pss(pid);
+    let worked = process::worked(pid);
+    let begun = Instant::now();
     let gateway = cluster.gateways[0].overlay();
     let apart = Duration::from_secs(args.spread) / args.clusters;
     for (peer, turn) in peers.iter().zip(0..) {

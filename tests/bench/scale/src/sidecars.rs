@@ -127,7 +127,8 @@ impl SidecarScenario<'_> {
         let delays = self.all.delays.lock().unwrap().clone();
         self.record_delays("a replaced endpoint reaches all its subscribers", &delays);
         let delays = self.runtime.block_on(self.all.replace_during(async {
-            let (begun, mut delays) = (Instant::now(), Latencies::default());
+            let begun = Instant::now();
+            let mut delays = Latencies::default();
             while begun.elapsed() < self.phase {
                 for health in [Health::Unhealthy, Health::Healthy] {
                     sleep(COMMON_CHANGE_INTERVAL).await;

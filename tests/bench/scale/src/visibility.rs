@@ -34,7 +34,8 @@ pub(crate) fn run(args: &Args, figures: &mut Figures) {
 }
 
 fn one(args: &Args, delay: Duration, of: &str, figures: &mut Figures) {
-    let (mesh, runtime) = (Mesh::new("scale-visibility"), Runtime::new().unwrap());
+    let mesh = Mesh::new("scale-visibility");
+    let runtime = Runtime::new().unwrap();
     let path = Impairment::CLEAR.with_delay(delay);
     let mut relays = Vec::new();
     let [iad, phx] = ["iad", "phx"].map(|name| {
@@ -131,8 +132,10 @@ impl World {
 
     /// Times exporting and withdrawing a service.
     fn exports(&self, args: &Args, near: &Admin) -> (Latencies, Latencies) {
-        let (mut exports, mut withdrawals) = (Latencies::default(), Latencies::default());
-        let (service, path) = (self.coming.clone(), format!("/v1/exports/{}", self.coming));
+        let mut exports = Latencies::default();
+        let mut withdrawals = Latencies::default();
+        let service = self.coming.clone();
+        let path = format!("/v1/exports/{}", self.coming);
         for _ in 0..args.changes.div_ceil(2) {
             pause();
             let begun = Instant::now();

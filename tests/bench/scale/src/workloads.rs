@@ -55,7 +55,8 @@ pub(crate) fn run(args: &Args, figures: &mut Figures) {
         || PresenceConfig { lease: Duration::from_secs(86_400), ..PresenceConfig::default() };
     let core = |node| PresenceTracker::new(node, Incarnation(1), config(), now);
     let mut pair = Pair { now, owner: core(OWNER), other: core(OTHER), bytes: 0, messages: 0 };
-    let (count, of) = (args.workloads as f64, args.workloads);
+    let count = args.workloads as f64;
+    let of = args.workloads;
     let before = memory::in_use();
     for number in 1..=args.workloads {
         pair.owner.handle_attach(now, row(number, 100)).unwrap();
@@ -67,7 +68,8 @@ pub(crate) fn run(args: &Args, figures: &mut Figures) {
         "bytes",
     );
 
-    let (before, resident) = (memory::in_use(), process::pss(std::process::id()));
+    let before = memory::in_use();
+    let resident = process::pss(std::process::id());
     let begun = process::thread_worked();
     pair.owner.handle_peer_up(now, OTHER);
     pair.other.handle_peer_up(now, OWNER);
@@ -144,8 +146,8 @@ impl Pair {
     /// Passes encoded messages between the two until neither has more to send.
     fn pump(&mut self) {
         loop {
-            let (said, answered) =
-                (self.owner.poll_transmit_to(OTHER), self.other.poll_transmit_to(OWNER));
+            let said = self.owner.poll_transmit_to(OTHER);
+            let answered = self.other.poll_transmit_to(OWNER);
             if said.is_none() && answered.is_none() {
                 return;
             }

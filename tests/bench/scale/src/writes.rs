@@ -57,11 +57,9 @@ fn load(context: &Path, clients: usize, lasts: Duration) -> (Latencies, Duration
     let begun = Instant::now();
     let write = |client: usize, path: PathBuf| {
         move || {
-            let (operator, path, mut times) = (
-                Operator::of(&path),
-                format!("/v1/exports/{}", service(client)),
-                Latencies::default(),
-            );
+            let operator = Operator::of(&path);
+            let path = format!("/v1/exports/{}", service(client));
+            let mut times = Latencies::default();
             // Use unique names in each load, because repeating an existing export changes nothing.
             let value = |number: u64| format!("c{}-{number}", begun.elapsed().as_nanos());
             let mut kept = std::collections::VecDeque::new();

@@ -57,7 +57,8 @@ impl Injector {
     /// Waits until the gateways and watchers of each cluster agree. Returns each cluster's view.
     #[track_caller]
     fn agreed(&mut self) -> [View; 2] {
-        let (exporter, importer) = (self.fleets[1].name().to_owned(), self.fleets[0].admins());
+        let exporter = self.fleets[1].name().to_owned();
+        let importer = self.fleets[0].admins();
         wait_until(HEALED, "the service that is asked is offered at the end", || {
             importer
                 .iter()

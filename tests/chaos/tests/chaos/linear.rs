@@ -29,7 +29,8 @@ fn assert_linearizable(histories: &Histories) {
 /// Makes one outcome in each history impossible. Returns how many histories were changed, and how
 /// many of those the checker still accepts.
 fn forge(histories: &Histories, change: impl Fn(&mut Export) -> bool) -> (usize, usize) {
-    let (mut changed, mut taken) = (0, 0);
+    let mut changed = 0;
+    let mut taken = 0;
     for calls in histories.values() {
         let mut calls = calls.clone();
         if calls.operations().any(&change) {

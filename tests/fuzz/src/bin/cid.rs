@@ -11,7 +11,8 @@ fuzz_target!(|input: &[u8]| {
     assert_eq!(Cid::from_slice(bytes), Some(cid));
     assert_eq!(cid.to_string().len(), 2 * CID_LEN);
     assert_eq!(cid.with_random(cid.random()), cid);
-    let (head, tail) = (u64::from_be_bytes(bytes[4..12].try_into().unwrap()), cid.random());
+    let head = u64::from_be_bytes(bytes[4..12].try_into().unwrap());
+    let tail = cid.random();
     let cluster = cid.cluster().unwrap_or(ClusterId::from_hash(1));
     let epoch = Epoch(u64::from(cid.epoch_bits()));
     assert_eq!(

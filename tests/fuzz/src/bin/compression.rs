@@ -10,7 +10,8 @@ fuzz_target!(|input: &[u8]| {
     let [piece, high, low, flip, data @ ..] = input else { return };
     let piece = 1 + usize::from(*piece);
     assert_eq!(decode(data, piece), decode(data, usize::MAX));
-    let (mut compressor, mut blocks) = (Compressor::default(), Vec::new());
+    let mut compressor = Compressor::default();
+    let mut blocks = Vec::new();
     for message in data.split_inclusive(|byte| byte == flip) {
         compressor.encode(&[Bytes::copy_from_slice(message)], &mut blocks);
     }
@@ -24,7 +25,8 @@ fuzz_target!(|input: &[u8]| {
 
 /// The data, and whether the stream may end there.
 fn decode(stream: &[u8], piece: usize) -> Result<(Vec<u8>, bool), InvalidBlock> {
-    let (mut decompressor, mut data) = (Decompressor::default(), Vec::new());
+    let mut decompressor = Decompressor::default();
+    let mut data = Vec::new();
     for chunk in stream.chunks(piece) {
         decompressor.push(Bytes::copy_from_slice(chunk));
         while let Some(part) = decompressor.decode()? {

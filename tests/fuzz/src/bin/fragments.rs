@@ -15,7 +15,9 @@ fuzz_target!(|input: &[u8]| {
     if let [high, low, batch @ ..] = input {
         reassemble(batch.to_vec(), u16::from_be_bytes([*high, *low]).max(1).into());
     }
-    let (mut sent, mut datagrams, mut is_changed) = (Vec::new(), Vec::<Vec<u8>>::new(), false);
+    let mut sent = Vec::new();
+    let mut datagrams = Vec::<Vec<u8>>::new();
+    let mut is_changed = false;
     for (number, &[action, a, b, c]) in (0..200).zip(input.as_chunks().0) {
         let wide = u16::from_be_bytes([a, b]);
         let at = usize::from(wide).checked_rem(datagrams.len());
@@ -31,7 +33,8 @@ fuzz_target!(|input: &[u8]| {
                 let length = 1 + wide % MAX_LARGE_PACKET;
                 let mut packet = [a, b, c, action, 1].repeat(usize::from(length).div_ceil(5));
                 packet.truncate(length.into());
-                let (destination, mut batch) = (Cid([1; 20]), Vec::new());
+                let destination = Cid([1; 20]);
+                let mut batch = Vec::new();
                 FragmentedPacket { destination, number, length, datagram_size: SIZE }
                     .split(&packet, &mut batch);
                 batch.resize(batch.len().next_multiple_of(SIZE.into()), 0);
@@ -45,7 +48,8 @@ fuzz_target!(|input: &[u8]| {
 });
 
 fn reassemble(mut batch: Vec<u8>, stride: usize) -> Vec<Vec<u8>> {
-    let (mut reassembler, original) = (Reassembler::default(), batch.clone());
+    let mut reassembler = Reassembler::default();
+    let original = batch.clone();
     let fragments = original.chunks(stride).filter_map(Fragment::parse);
     let packets: Vec<_> = fragments.filter_map(|fragment| reassembler.push(&fragment)).collect();
     assert!(reassembler.memory() <= MAX_PARTIAL_PACKETS * usize::from(MAX_LARGE_PACKET));

@@ -45,7 +45,8 @@ async fn exchange(input: &[u8], side: impl AsyncFnOnce(TcpStream)) -> Vec<u8> {
 async fn read_requests(input: &[u8]) -> Vec<(Request<Collected<Bytes>>, Vec<u8>)> {
     let requests = &RefCell::new(Vec::new());
     let handler = |mut request: Request<causeway_http::AppBody>, _| async move {
-        let (head, mut copy) = (RequestHead::of(&mut request), Vec::<u8>::new());
+        let head = RequestHead::of(&mut request);
+        let mut copy = Vec::<u8>::new();
         let body = request.into_body().map_frame(|frame| {
             copy.extend(frame.data_ref().into_iter().flatten());
             frame

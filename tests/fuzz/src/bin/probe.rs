@@ -9,7 +9,8 @@ const KEY: [u8; 32] = [0x5a; 32];
 
 fuzz_target!(|input: &[u8]| {
     let Some(bytes) = input.first_chunk::<PROBE_LEN>() else { return };
-    let (probe, answer) = (Probe::decode(bytes), ProbeReply::decode(bytes));
+    let probe = Probe::decode(bytes);
+    let answer = ProbeReply::decode(bytes);
     assert!(probe.is_none() || answer.is_none());
     let _ = verify(bytes, &KEY);
     if let Some(probe) = probe {

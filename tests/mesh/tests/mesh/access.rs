@@ -71,7 +71,8 @@ fn a_policy_allows_some_clients_and_disconnects_others_at_once() {
     assert!(asks("job").ok().contains("no access policy"));
 
     // A dry run refuses nothing, but reports the clients it would refuse.
-    let (kept, cut) = (echoing(web), echoing(job));
+    let kept = echoing(web);
+    let cut = echoing(job);
     only_web(&mesh, "dry-run");
     let refused = || pay.scrape().sum("causeway_sidecar_dry_run_refusals_total", "");
     wait_until(SOON, "the dry run would refuse somebody", || {

@@ -66,7 +66,8 @@ fn dry_runs() -> Vec<CostlyRequest> {
 
 fn platform_updates() -> Vec<CostlyRequest> {
     let keys = |value| joined(1_100_000, |n| format!(r#""{n:x}.a":{value}"#));
-    let (assign, describe) = ("PUT /v1/assignments", "PUT /v1/descriptions");
+    let assign = "PUT /v1/assignments";
+    let describe = "PUT /v1/descriptions";
     let inventory = format!(r#""instances":{{}},"inventory":{{"services":{{{}}}}}"#, keys("{}"));
     let objects = vec![r#"{"a":0}"#; 2_000_000].join(",");
     [
@@ -103,7 +104,9 @@ fn twenty_costly_requests_stay_under_256_mib_while_probes_pass() {
         return skip("twenty_costly_requests_stay_under_256_mib", "curl is missing");
     }
     let mesh = Mesh::new("admin-memory");
-    let (iad, dry_runs, updates) = (start(&mesh), dry_runs(), platform_updates());
+    let iad = start(&mesh);
+    let dry_runs = dry_runs();
+    let updates = platform_updates();
     let mut requests: Vec<_> = dry_runs.iter().map(|request| ("viewer", request)).collect();
     requests.extend(dry_runs.iter().chain(&updates).map(|request| ("operator", request)));
     assert_eq!(requests.len(), 20);
@@ -118,7 +121,8 @@ fn twenty_costly_requests_stay_under_256_mib_while_probes_pass() {
         curl
     });
     let mut commands: Vec<Command> = commands.collect();
-    let (gateway, mut rounds) = (&iad.gateways[0], 0);
+    let gateway = &iad.gateways[0];
+    let mut rounds = 0;
     let before = gateway.process.resident();
     let mut running: Vec<Child> = commands.iter_mut().map(|curl| curl.spawn().unwrap()).collect();
     let took = wait_until(30 * SOON, "all requests are answered", || {
@@ -152,11 +156,12 @@ fn twenty_replacements_of_the_largest_platform_stay_under_256_mib() {
     if !has_curl() || !is_measured() {
         return skip("twenty_replacements", "it needs curl and CAUSEWAY_SLOW=1");
     }
-    let (mesh, pods) = (Mesh::new("admin-platform"), 55_000);
+    let mesh = Mesh::new("admin-platform");
+    let pods = 55_000;
     let iad = start(&mesh);
     let assigned = joined(pods, |n| {
-        let (name, ports) =
-            (format!("s{}.shop", n / 10), json!([{ "port": "80", "target": 8080 }]));
+        let name = format!("s{}.shop", n / 10);
+        let ports = json!([{ "port": "80", "target": 8080 }]);
         format!(
             r#""shop/pod-{n}":[{}]"#,
             json!({ "service": name, "ports": ports, "health": "healthy" })
@@ -207,7 +212,8 @@ fn stalled_uploads_do_not_block_an_operator() {
         curl.stdin.as_mut().unwrap().write_all(body.as_bytes()).unwrap();
         curl
     };
-    let (viewer, admin) = (upload("viewer"), upload("iad"));
+    let viewer = upload("viewer");
+    let admin = upload("iad");
     assert_eq!(status_of(upload("operator")), "200");
     assert_ne!(status_of(admin), "200", "it had the slot that the operator needed");
     assert_eq!(status_of(viewer), "200", "nobody needed its slot");

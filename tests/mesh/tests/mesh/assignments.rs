@@ -25,13 +25,15 @@ fn a_workload_serves_what_a_controller_assigns_to_it() {
     let kubernetes = Kubernetes::new("one");
     apply_attestor(&mesh, &kubernetes);
     let account = |name: &str| kubernetes.sign(&claims("shop", name, "iad", now()));
-    let (pay, web) = (mount(&mesh, "pay", &account("pay")), mount(&mesh, "web", &account("web")));
+    let pay = mount(&mesh, "pay", &account("pay"));
+    let web = mount(&mesh, "web", &account("web"));
     let pod = mesh.sidecar(&iad, "pay").service_account(&pay).flag("--instance", "pod-1").start();
     let client = mesh.sidecar(&iad, "web").service_account(&web).listen("payments.shop:80").start();
     let addr = client.addr("payments.shop:80");
     let says = |text: &str| get(addr, "/").is_ok_and(|answer| answer.text() == text);
 
-    let (old, new) = (Service::http("old"), Service::http_at("[::1]:0".parse().unwrap(), "new"));
+    let old = Service::http("old");
+    let new = Service::http_at("[::1]:0".parse().unwrap(), "new");
     let serves = |revision: u64, name: &str, target: u16, health: &str| {
         let service = json!({
             "service": name, "ports": [{ "port": "80/http", "target": target }], "health": health

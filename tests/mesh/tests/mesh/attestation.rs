@@ -39,7 +39,8 @@ fn only_workloads_with_a_valid_service_account_token_join() {
     let kubernetes = Kubernetes::new("one");
     apply_attestor(&mesh, &kubernetes);
     let account = |name: &str| kubernetes.sign(&claims("shop", name, "iad", now()));
-    let (pay, web) = (mount(&mesh, "pay", &account("pay")), mount(&mesh, "web", &account("web")));
+    let pay = mount(&mesh, "pay", &account("pay"));
+    let web = mount(&mesh, "web", &account("web"));
 
     let service = Service::echo();
     let mut server = mesh
@@ -110,7 +111,8 @@ fn accounts_of_any_name_join_after_two_gateways_restart_without_the_third() {
 fn refused(mesh: &Mesh, token: &str, service: &str, parts: &[&str]) {
     let file = format!("kubernetes:{}", mount(mesh, "refused", token).display());
     let pin = mesh.ok(&["ca", "pin", "--context", "iad"]);
-    let (overlay, serve) = (format!("{}:0", loopback()), format!("{service}:80=127.0.0.1:9"));
+    let overlay = format!("{}:0", loopback());
+    let serve = format!("{service}:80=127.0.0.1:9");
     let args =
         ["sidecar", "--join-with", &file, "--pin", &pin, "--overlay", &overlay, "--serve", &serve];
     let said = mesh.run(&args).refused(parts);

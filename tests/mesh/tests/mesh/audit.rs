@@ -15,7 +15,8 @@ fn log_level_is_audited_with_and_without_a_quorum() {
     let mesh = Mesh::new("audit-log-level");
     let mut iad = mesh.cluster("iad").gateways(3).start();
     mesh.wait_voters("iad", 3);
-    let (node, ana) = (iad.gateways[0].node(), mesh.path("ana.toml").display().to_string());
+    let node = iad.gateways[0].node();
+    let ana = mesh.path("ana.toml").display().to_string();
     mesh.ok(&["credential", "create", "ana", "--role", "operator", "-o", &ana, "--context", "iad"]);
     mesh.ok(&["log-level", &node, "warn", "--duration", "1m", "--credential", &ana]);
     wait_until(SOON, "it is replicated", || entries(&mesh, "iad-2", "log-level").len() == 1);

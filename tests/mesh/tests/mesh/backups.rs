@@ -15,7 +15,8 @@ fn a_cluster_is_restored_from_a_backup_and_its_links_recover() {
     let phx = mesh.cluster("phx").start();
     mesh.link(&iad, &phx);
     mesh.wait_voters("iad", 3);
-    let (orders, payments) = (Service::http("orders"), Service::http("payments"));
+    let orders = Service::http("orders");
+    let payments = Service::http("payments");
     let web = mesh.sidecar(&iad, "web").serve("orders.shop:80", orders.addr());
     let web = web.serve("late.shop:80", orders.addr()).listen("payments.shop:80").start();
     let pay = mesh
@@ -43,7 +44,8 @@ fn a_cluster_is_restored_from_a_backup_and_its_links_recover() {
         )
     };
 
-    let (file, seal) = (mesh.path("iad.backup"), mesh.path("kept-seal.key"));
+    let file = mesh.path("iad.backup");
+    let seal = mesh.path("kept-seal.key");
     mesh.ok(&["backup", "-o", file.to_str().unwrap(), "--context", "iad"]);
     fs::copy(iad.gateways[1].data_dir.join("seal.key"), &seal).unwrap();
     let before = kept();

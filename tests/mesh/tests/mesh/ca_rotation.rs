@@ -24,9 +24,11 @@ fn root_rotation_under_load_fails_no_request() {
     let slow = is_measured();
     let rate = if slow { FULL_RATE } else { RATE };
     let mesh = Mesh::new("ca-rotate");
-    let (mut iad, mut phx) = (mesh.cluster("iad").gateways(2).start(), mesh.cluster("phx").start());
+    let mut iad = mesh.cluster("iad").gateways(2).start();
+    let mut phx = mesh.cluster("phx").start();
     mesh.link(&iad, &phx);
-    let (orders, payments) = (Service::http("orders"), Service::http("payments"));
+    let orders = Service::http("orders");
+    let payments = Service::http("payments");
     let mut web = mesh
         .sidecar(&iad, "web")
         .serve("orders.shop:80", orders.addr())
@@ -80,7 +82,8 @@ fn root_rotation_under_load_fails_no_request() {
 
 pub(crate) fn failed_handshakes(iad: &Cluster, phx: &Cluster) -> Vec<String> {
     let said = iad.gateways.iter().chain(&phx.gateways).flat_map(|gateway| {
-        let (name, log) = (gateway.process.name().to_owned(), gateway.process.log());
+        let name = gateway.process.name().to_owned();
+        let log = gateway.process.log();
         let failed =
             log.lines().filter(|line| line.contains("handshake failed")).map(str::to_owned);
         failed.map(|line| format!("{name}: {line}")).collect::<Vec<_>>()

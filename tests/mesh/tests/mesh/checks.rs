@@ -89,7 +89,9 @@ fn each_fault_is_named_by_check() {
 
     // A gateway that hangs, then dies.
     let leader = iad.leader("iad");
-    let (at, other, last) = (contexts[leader], (leader + 1) % 3, (leader + 2) % 3);
+    let at = contexts[leader];
+    let other = (leader + 1) % 3;
+    let last = (leader + 2) % 3;
     let node = iad.gateways[other].node();
     let listed = mesh.gateways(at);
     let called =

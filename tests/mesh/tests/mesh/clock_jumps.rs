@@ -41,7 +41,8 @@ pub(crate) fn mesh_with_fake_clock(name: &str) -> Option<(Mesh, FakeClockCleanup
         mesh.path("clock").display(),
         binary().display()
     );
-    let (source, wrapper) = (mesh.path("wrapper.sh"), mesh.path("causeway"));
+    let source = mesh.path("wrapper.sh");
+    let wrapper = mesh.path("causeway");
     fs::write(&source, script).unwrap();
     // A file that this process wrote may be open in another test's child, and then cannot run.
     assert!(Command::new("install").args([&source, &wrapper]).status().unwrap().success());

@@ -77,7 +77,8 @@ fn joins(cloud: &str, spec: &Value, instance: impl Fn(&str) -> Answers, refused:
     assert!(audit.contains(&format!("{cloud} instance ")), "{audit}");
 
     let pin = mesh.ok(&["ca", "pin", "--context", "iad"]);
-    let (overlay, join) = (format!("{}:0", loopback()), format!("--join-with={cloud}"));
+    let overlay = format!("{}:0", loopback());
+    let join = format!("--join-with={cloud}");
     for (answers, parts) in
         [(instance("other"), refused), (Vec::new(), &["404", "nothing is here"][..])]
     {

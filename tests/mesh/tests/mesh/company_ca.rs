@@ -19,7 +19,8 @@ const SERVICES: [&str; 2] = ["iad.shop:80", "phx.shop:80"];
 fn call_each_other(mesh: &Mesh, clusters: [&Cluster; 2], app: &Service) -> [(Sidecar, Traffic); 2] {
     mesh.link(clusters[0], clusters[1]);
     let sidecars = [0, 1].map(|at| {
-        let (own, other) = (clusters[at].name(), clusters[1 - at].name());
+        let own = clusters[at].name();
+        let other = clusters[1 - at].name();
         let sidecar = mesh.sidecar(clusters[at], &format!("app-{own}"));
         let sidecar = sidecar.serve(SERVICES[at], app.addr()).listen(SERVICES[1 - at]).start();
         mesh.ok(&["export", &format!("{own}.shop"), "--context", own]);
@@ -90,7 +91,8 @@ fn a_running_cluster_moves_under_the_root_and_no_other_ca_there_can_sign_for_it(
             let saved = stored_bundles(sidecar).get(svids[0].id().trust_domain());
             saved.is_some_and(|bundle| bundle.roots.len() == 2)
         });
-        let (bundles, now) = (stored_bundles(sidecar), SystemTime::now());
+        let bundles = stored_bundles(sidecar);
+        let now = SystemTime::now();
         let verdicts = svids
             .each_ref()
             .map(|svid| verify_chain(&bundles, svid.chain(), CertUsage::Client, now));

@@ -47,11 +47,13 @@ impl Finder {
 fn search_memory(pid: u32, finder: &Finder) -> io::Result<(bool, u64)> {
     let maps = std::fs::read_to_string(format!("/proc/{pid}/maps"))?;
     let memory = File::open(format!("/proc/{pid}/mem"))?;
-    let (mut found, mut seen) = (false, 0);
+    let mut found = false;
+    let mut seen = 0;
     let mut block = vec![0; (1 << 20) + PART];
     for line in maps.lines() {
         let mut fields = line.split_whitespace();
-        let (range, rights) = (fields.next().unwrap(), fields.next().unwrap());
+        let range = fields.next().unwrap();
+        let rights = fields.next().unwrap();
         if !rights.starts_with("rw") {
             continue;
         }
@@ -145,7 +147,8 @@ fn gateway_packets_and_memory_contain_no_plaintext() {
     let mut marker = [0; 32];
     rand::rng().fill(&mut marker);
     let finder = Finder::new(&marker);
-    let (seen, stop) = (Arc::new(Capture::default()), Arc::new(AtomicBool::new(false)));
+    let seen = Arc::new(Capture::default());
+    let stop = Arc::new(AtomicBool::new(false));
     let ports = vec![iad.gateways[0].overlay(), phx.gateways[0].overlay()];
     let capturing = capture(finder.clone(), ports, seen.clone(), stop.clone());
 

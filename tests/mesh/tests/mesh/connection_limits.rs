@@ -160,7 +160,8 @@ fn downloads_that_are_paused_leave_room_for_new_connections() {
     .take(PAUSED)
     .collect();
     let carried = || web.scrape().sum("causeway_sidecar_from_mesh_bytes_total", "");
-    let (mut before, mut since) = (0.0, Instant::now());
+    let mut before = 0.0;
+    let mut since = Instant::now();
     wait_until(SOON, "nothing moves any more", || {
         let now = carried();
         if now != before {

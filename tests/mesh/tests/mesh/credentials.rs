@@ -21,7 +21,9 @@ fn a_credential_grants_its_role_until_it_is_revoked() {
         ];
         assert_eq!(mesh.ok(&create), "");
     }
-    let (ana, ben, eve) = (file("ana"), file("ben"), file("eve"));
+    let ana = file("ana");
+    let ben = file("ben");
+    let eve = file("eve");
     let run = |args: &[&str], who: &str| mesh.run(&[args, &["--credential", who]].concat());
 
     run(&["services"], &ana).ok();
@@ -54,7 +56,8 @@ fn a_credential_grants_its_role_until_it_is_revoked() {
     );
 
     // A copy of the context that the gateway wrote.
-    let (context, copy) = (mesh.path("contexts/iad.toml"), file("copy"));
+    let context = mesh.path("contexts/iad.toml");
+    let copy = file("copy");
     std::fs::copy(&context, &copy).unwrap();
     run(&["credential", "revoke", "gateways"], &copy).refused(&["credential-in-use"]);
     run(&["credential", "revoke", "gateways"], &eve).ok();

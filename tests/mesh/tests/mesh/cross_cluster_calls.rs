@@ -31,7 +31,8 @@ fn outbound(sidecar: &Sidecar, reason: &str) -> Value {
 fn two_clusters_call_each_other_by_service() {
     let mesh = Mesh::new("two-clusters");
     let (iad, phx) = mesh.pair(1);
-    let (orders, payments) = (Service::http("orders in iad"), Service::http("payments in phx"));
+    let orders = Service::http("orders in iad");
+    let payments = Service::http("payments in phx");
     let web = mesh
         .sidecar(&iad, "web")
         .serve("orders.shop:80", orders.addr())

@@ -10,7 +10,8 @@ fn descriptions_reach_only_the_clusters_a_service_is_exported_to() {
         return skip("descriptions", "there is no curl");
     }
     let mesh = Mesh::new("descriptions");
-    let (iad, phx) = (mesh.cluster("iad").start(), mesh.cluster("phx").start());
+    let iad = mesh.cluster("iad").start();
+    let phx = mesh.cluster("phx").start();
     mesh.link(&iad, &phx);
     let service = Service::http("web");
     let _web = mesh

@@ -42,7 +42,8 @@ fn wait_causes(
     what: &str,
     holds: impl Fn(&[Value]) -> bool,
 ) -> Vec<Value> {
-    let (began, mut causes) = (Instant::now(), Vec::new());
+    let began = Instant::now();
+    let mut causes = Vec::new();
     let took = wait_until(2 * within(limit), what, || {
         let is_late = began.elapsed() > within(limit);
         causes = diagnose(mesh, context);
@@ -112,7 +113,8 @@ fn workload(mesh: &Mesh, context: &str, start: impl FnOnce() -> Sidecar) -> (Sid
         let workloads = mesh.json(&["workloads", "--context", context]);
         workloads.as_array().unwrap().iter().map(|workload| workload["id"].clone()).collect()
     };
-    let (before, sidecar) = (ids(), start());
+    let before = ids();
+    let sidecar = start();
     let new = || ids().into_iter().find(|id| !before.contains(id));
     let id = wait_for(SOON, "it is listed", new).0;
     (sidecar, id.as_str().unwrap().to_owned())

@@ -114,7 +114,8 @@ impl World {
         }
         let mesh = Mesh::new("dig");
         let iad = mesh.cluster("iad").start();
-        let (service, upstream) = (Service::echo(), Upstream::start());
+        let service = Service::echo();
+        let upstream = Upstream::start();
         let mut served = mesh.sidecar(&iad, "pay");
         for port in ["80/http", "443", "53/udp"] {
             served = served.serve(&format!("pay.shop:{port}"), service.addr());
@@ -135,7 +136,8 @@ impl World {
     /// Runs `dig` with these arguments.
     #[track_caller]
     fn dig(&self, words: &str) -> Answer {
-        let (ip, port) = (self.server.ip(), self.server.port());
+        let ip = self.server.ip();
+        let port = self.server.port();
         let mut command = Command::new("dig");
         command.args(["-r", &format!("@{ip}"), "-p", &port.to_string(), "+time=10", "+tries=1"]);
         let output = command.args(words.split_whitespace()).output().unwrap();

@@ -16,7 +16,8 @@ const CACHE_BYTES: u64 = 4 << 20;
 fn a_flood_of_new_names_costs_less_than_twice_the_cache() {
     let mesh = Mesh::new("dns-flood");
     let iad = mesh.cluster("iad").start();
-    let (server, upstream) = (SocketAddr::from((loopback(), 5300)), Upstream::start());
+    let server = SocketAddr::from((loopback(), 5300));
+    let upstream = Upstream::start();
     let sidecar = mesh.sidecar(&iad, "web").names(server, upstream.addr()).start();
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
     socket.connect(server).unwrap();

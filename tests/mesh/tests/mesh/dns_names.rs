@@ -28,7 +28,8 @@ pub(crate) struct DnsSidecar {
 impl DnsSidecar {
     #[track_caller]
     pub(crate) fn start(builder: SidecarBuilder) -> Self {
-        let (server, upstream) = (SocketAddr::from((loopback(), 5300)), Upstream::start());
+        let server = SocketAddr::from((loopback(), 5300));
+        let upstream = Upstream::start();
         let sidecar = builder.names(server, upstream.addr()).start();
         let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
         socket.connect(server).unwrap();
@@ -242,7 +243,8 @@ fn a_hot_restart_loses_no_dns_query() {
             let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
             socket.connect(server).unwrap();
             socket.set_read_timeout(Some(SOON)).unwrap();
-            let (mut count, mut slowest) = (0, Duration::ZERO);
+            let mut count = 0;
+            let mut slowest = Duration::ZERO;
             while asking.load(Ordering::Relaxed) {
                 let began = Instant::now();
                 let (code, found) = ask(&socket, name[count % 2], RecordType::A).unwrap();

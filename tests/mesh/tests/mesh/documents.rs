@@ -33,7 +33,9 @@ fn memory_used_to_apply_documents_is_released() {
     let mesh = Mesh::new("documents");
     let iad = mesh.cluster("iad").start();
     let path = |name: &str| mesh.path(name).display().to_string();
-    let (empty, many, all) = (path("empty.json"), path("many.json"), path("all.yaml"));
+    let empty = path("empty.json");
+    let many = path("many.json");
+    let all = path("all.yaml");
     let apply = |file: &str| mesh.run(&["apply", "-f", file, "--context", iad.name()]);
     let resident = || iad.gateways[0].process.anonymous_pss();
     let given_back = |before: u64, after: &str| {
@@ -104,7 +106,8 @@ fn ten_thousand_services_delay_no_change() {
     };
     let mut delays: Vec<_> = ["unexport", "export"].repeat(25).into_iter().map(change).collect();
     delays.sort();
-    let (median, longest) = (delays[25], delays[49]);
+    let median = delays[25];
+    let longest = delays[49];
     println!("applied in {applied:?}; changes seen after {median:?}, at most {longest:?}");
     assert!(applied < Duration::from_secs(5) && median < Duration::from_millis(100));
 }

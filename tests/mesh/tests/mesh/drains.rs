@@ -106,7 +106,8 @@ fn outbound_connections_work_while_inbound_connections_drain() {
     let pay = mesh.sidecar(&iad, "pay").serve("payments.shop:80", service.addr());
     let mut pay = pay.listen("ledger.shop:80").start();
     let web = mesh.sidecar(&iad, "web").listen("payments.shop:80").start();
-    let (served, calls) = (web.addr("payments.shop:80"), pay.addr("ledger.shop:80"));
+    let served = web.addr("payments.shop:80");
+    let calls = pay.addr("ledger.shop:80");
     wait_until(SOON, "both are reached", || echoes(served) && echoes(calls));
     let asked = echoing(served);
     pay.process.signal(Signal::TERM);

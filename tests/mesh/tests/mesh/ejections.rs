@@ -37,10 +37,8 @@ fn fails(ten: &mut TenEndpoints, at: usize, mood: Behavior) -> Vec<String> {
     let name = format!("phx-{at}");
     let metrics = || ten.client.scrape();
     let count = |of: &str| metrics().sum(of, "");
-    let (ejections, retries) = (
-        count("causeway_sidecar_balance_ejections_total"),
-        count("causeway_sidecar_balance_retries_total"),
-    );
+    let ejections = count("causeway_sidecar_balance_ejections_total");
+    let retries = count("causeway_sidecar_balance_retries_total");
     let said = ten.client.process.log().len();
     let arrivals = OpenLoopLoad::start(&[ten.client.addr(crate::load_shares::PORT)], EVERY);
     wait_until(SOON, "connections go on", || arrivals.so_far().len() >= 100);

@@ -14,7 +14,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 fn publish(mesh: &Mesh, signer: &Kubernetes) -> (Service, PathBuf) {
     let now = SystemTime::now();
     let ca = ClusterCa::create(&"login.example".parse().unwrap(), now).unwrap();
-    let (key, names) = (KeyPair::generate().unwrap(), ["localhost".to_owned()]);
+    let key = KeyPair::generate().unwrap();
+    let names = ["localhost".to_owned()];
     let chain = ca.sign_web(&key.csr().unwrap(), &names, now, Duration::from_secs(3600)).unwrap();
     let config = web_server_config(chain, &key).unwrap();
     let keys = signer.jwks().to_string();

@@ -54,7 +54,8 @@ impl EchoStream {
 fn without_gateways_local_traffic_continues_and_remote_traffic_waits() {
     let mesh = Mesh::new("no-gateways");
     let (mut iad, phx) = mesh.pair(2);
-    let (near, far) = (Service::echo(), Service::echo());
+    let near = Service::echo();
+    let far = Service::echo();
     let page = Service::http("page");
     let serve = |cluster, name: &str| mesh.sidecar(cluster, name);
     let _near = serve(&iad, "near")

@@ -142,9 +142,11 @@ fn other(what: &str) -> io::Error {
 
 async fn stream(addr: SocketAddr, EchoClient { id, seen, stop }: EchoClient) -> io::Result<u64> {
     let mut tcp = TcpStream::connect(addr).await?;
-    let (mut said, mut heard) = (0, [0; SIZE]);
+    let mut said = 0;
+    let mut heard = [0; SIZE];
     while !*stop.borrow() {
-        let (words, began) = (words(id, said), Instant::now());
+        let words = words(id, said);
+        let began = Instant::now();
         tcp.write_all(&words).await?;
         tcp.read_exact(&mut heard).await?;
         if words != heard {
@@ -164,9 +166,11 @@ async fn stream(addr: SocketAddr, EchoClient { id, seen, stop }: EchoClient) -> 
 async fn flow(addr: SocketAddr, EchoClient { id, seen, stop }: EchoClient) -> io::Result<()> {
     let socket = tokio::net::UdpSocket::bind("127.0.0.1:0").await?;
     socket.connect(addr).await?;
-    let (mut said, mut heard) = (0, [0; SIZE + 1]);
+    let mut said = 0;
+    let mut heard = [0; SIZE + 1];
     while !*stop.borrow() {
-        let (words, began) = (words(id, said), Instant::now());
+        let words = words(id, said);
+        let began = Instant::now();
         socket.send(&words).await?;
         said += SIZE as u64;
         let answer = async {
@@ -219,7 +223,8 @@ fn killing_gateways_in_turn_breaks_no_connection_or_flow() {
     let (streams, flows) = if slow { MANY } else { FEW };
     let mesh = Mesh::new("outages");
     let (mut iad, mut phx) = mesh.pair(2);
-    let (service, datagrams) = (Service::echo(), echo_datagrams());
+    let service = Service::echo();
+    let datagrams = echo_datagrams();
     let pay = mesh
         .sidecar(&phx, "pay")
         .serve("payments.shop:80", service.addr())

@@ -21,7 +21,9 @@ const OVERLOAD: Duration = Duration::from_secs(3);
 /// the overload has lasted a while.
 async fn overload(gateway: &Gateway) -> String {
     let StoredIdentity { cluster, bundle, .. } = StoredIdentity::from_gateway(&gateway.data_dir);
-    let (bundles, addr, id) = (BundleStore::new(), gateway.overlay(), cluster.id);
+    let bundles = BundleStore::new();
+    let addr = gateway.overlay();
+    let id = cluster.id;
     bundles.set(bundle).unwrap();
     let rule = ServerRule::GatewayOf(cluster.trust_domain);
     let tls = client_config(rule, &bundles, None, alpn::CTL).unwrap();
@@ -30,7 +32,9 @@ async fn overload(gateway: &Gateway) -> String {
     for _ in 0..ADDRESSES {
         let endpoint = BootstrapEndpoint::bind(loopback().into(), &settings).unwrap();
         for _ in 0..CLIENTS_PER_ADDRESS {
-            let (endpoint, tls, refused) = (endpoint.clone(), tls.clone(), refused.clone());
+            let endpoint = endpoint.clone();
+            let tls = tls.clone();
+            let refused = refused.clone();
             tokio::spawn(async move {
                 while let Ok(dial) = endpoint.connect(addr, id, NodeId::ANY, tls.clone(), "gateway")
                 {
@@ -51,9 +55,11 @@ async fn overload(gateway: &Gateway) -> String {
 fn an_overloaded_gateway_sheds_new_connections_and_keeps_its_sessions() {
     let mesh = Mesh::new("gateway-overload");
     let iad = mesh.cluster("iad").start();
-    let (gateway, service) = (&iad.gateways[0], Service::http("pay"));
+    let gateway = &iad.gateways[0];
+    let service = Service::http("pay");
     let serve = |name| mesh.sidecar(&iad, name).serve("payments.shop:80/http", service.addr());
-    let (pay, mut leaving) = (serve("pay").start(), serve("leaving").start());
+    let pay = serve("pay").start();
+    let mut leaving = serve("leaving").start();
     let web = mesh.sidecar(&iad, "web").listen("payments.shop:80").start();
     mesh.wait_offer("iad", "payments.shop", "iad", 2);
     let shed = || gateway.scrape().sum("causeway_handshakes_shed_total", "");

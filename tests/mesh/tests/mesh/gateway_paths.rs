@@ -27,7 +27,8 @@ fn fork(target: SocketAddr, through: (Ipv4Addr, SocketAddr)) -> SocketAddr {
                 socket
                     .connect(if from.ip() == IpAddr::V4(through.0) { through.1 } else { target })
                     .unwrap();
-                let (listen, back) = (listen.clone(), socket.clone());
+                let listen = listen.clone();
+                let back = socket.clone();
                 std::thread::spawn(move || {
                     let mut datagram = vec![0; DATAGRAM];
                     loop {
@@ -68,8 +69,8 @@ impl SplitPaths {
         let mesh = Mesh::new(name);
         let firsts = [loopback(), loopback()];
         let relay = |ip: Ipv4Addr| {
-            let (listen, clear) =
-                ((loopback(), 7443).into(), Impairment::CLEAR.with_delay(Duration::from_millis(5)));
+            let listen = (loopback(), 7443).into();
+            let clear = Impairment::CLEAR.with_delay(Duration::from_millis(5));
             Relay::start(listen, (ip, 7443).into(), clear, clear, 1).unwrap()
         };
         let relays = [relay(firsts[1]), relay(firsts[0])];
@@ -82,7 +83,8 @@ impl SplitPaths {
             cluster.add_at(loopback(), &[]);
             cluster
         };
-        let (iad, phx) = (cluster("iad", 0, &relays[1]), cluster("phx", 1, &relays[0]));
+        let iad = cluster("iad", 0, &relays[1]);
+        let phx = cluster("phx", 1, &relays[0]);
         mesh.link(&iad, &phx);
         let nodes = [&iad, &phx].map(|cluster| cluster.gateways[0].node());
         let forked = Self { mesh, iad, phx, relays, nodes };
@@ -204,7 +206,8 @@ fn link_goes_down_when_all_pairs_lose_one_direction() {
     relays[1].set(Direction::Forward, Impairment::CUT);
     relays[0].set(Direction::Back, Impairment::CUT);
     let cut = Instant::now();
-    let (mut named, mut dead) = ([None; 2], [None; 2]);
+    let mut named = [None; 2];
+    let mut dead = [None; 2];
     wait_until(SOON, "neither side uses the link", || {
         for (place, pair) in look().iter().enumerate() {
             if pair["verdict"] == "silent" {

@@ -13,7 +13,8 @@ fn a_sidecar_is_replaced_and_no_connection_is_refused() {
     let mut web = mesh.sidecar(&iad, "web").listen("payments.shop:80").start();
     let addr = web.addr("payments.shop:80");
     wait_until(SOON, "the first connection", || echoes(addr));
-    let (first, connecting) = (echoing(addr), ConnectionLoad::start(addr, 4));
+    let first = echoing(addr);
+    let connecting = ConnectionLoad::start(addr, 4);
     connecting.wait_progress(100);
 
     // Client sidecar: the old process keeps its open connections while the new one accepts.

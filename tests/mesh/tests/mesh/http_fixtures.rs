@@ -25,7 +25,8 @@ impl Web {
         let asked = Arc::<Mutex<BTreeMap<String, usize>>>::default();
         let counts = Arc::clone(&asked);
         let service = Service::tcp(move |stream| {
-            let (mut reader, mut writer) = (BufReader::new(stream.try_clone()?), stream);
+            let mut reader = BufReader::new(stream.try_clone()?);
+            let mut writer = stream;
             while let Some((line, fields)) = head(&mut reader)? {
                 skip_body(&mut reader, &fields)?;
                 let path = line

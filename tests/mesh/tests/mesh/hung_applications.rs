@@ -21,7 +21,8 @@ fn hung_application_is_ejected_after_one_attempt_without_failures() {
     let iad = mesh.cluster("iad").start();
     let mut endpoints = Endpoint::start(&mesh, &iad, PORT, 3, |builder| builder);
     let web = mesh.sidecar(&iad, "web").listen(PORT).start();
-    let (addr, mut seen) = (web.addr(PORT), BTreeSet::new());
+    let addr = web.addr(PORT);
+    let mut seen = BTreeSet::new();
     mesh.wait_offer("iad", "pool.test", "iad", 3);
     wait_until(SOON, "each endpoint has answered", || {
         seen.insert(get(addr, "/").unwrap().text());

@@ -59,10 +59,8 @@ fn application() {
     raise_nofile().unwrap();
     runtime().block_on(async {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (text, part) = (
-            listener.local_addr().unwrap().to_string(),
-            std::path::Path::new(&file).with_extension("part"),
-        );
+        let text = listener.local_addr().unwrap().to_string();
+        let part = std::path::Path::new(&file).with_extension("part");
         fs::write(&part, text).unwrap();
         fs::rename(part, file).unwrap();
         loop {
@@ -89,7 +87,8 @@ struct Pair {
 impl Pair {
     fn start(name: &str) -> Self {
         let mesh = Mesh::new(name);
-        let (file, limits) = (mesh.path("application"), mesh.path("limits.toml"));
+        let file = mesh.path("application");
+        let limits = mesh.path("limits.toml");
         let own = std::env::current_exe().unwrap();
         let line = format!(
             "{APPLICATION}={} exec {} --ignored --exact idle_connections::application",
@@ -144,7 +143,9 @@ impl Pair {
 
 /// Opens `count` connections and verifies an echo on each.
 async fn connect(addr: SocketAddr, count: usize) -> Vec<TcpStream> {
-    let (mut open, mut made, mut making) = (Vec::with_capacity(count), 0, JoinSet::new());
+    let mut open = Vec::with_capacity(count);
+    let mut made = 0;
+    let mut making = JoinSet::new();
     while open.len() < count {
         while made < count && making.len() < AT_ONCE {
             making.spawn(echoing(addr));
@@ -181,8 +182,8 @@ async fn one_after_another(addr: SocketAddr, count: usize) {
 /// skipped.
 fn room_for(name: &str, idle: usize) -> bool {
     raise_nofile().unwrap();
-    let (limit, wanted) =
-        (getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX), idle as u64 + SPARE);
+    let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    let wanted = idle as u64 + SPARE;
     if limit < wanted {
         skip(
             name,
@@ -198,7 +199,8 @@ fn an_idle_connection_costs_little_memory() {
     if !room_for("idle_connections::an_idle_connection_costs_little_memory", measure.idle) {
         return;
     }
-    let (pair, runtime) = (Pair::start("idle"), runtime());
+    let pair = Pair::start("idle");
+    let runtime = runtime();
     wait_until(SOON, "the first connection", || crate::traffic::echoes(pair.addr()));
     runtime.block_on(one_after_another(pair.addr(), measure.warm_up / 10));
     pair.wait_open(0);
@@ -239,11 +241,13 @@ fn an_idle_connection_costs_little_memory() {
 #[test]
 fn closed_connections_leak_no_memory_or_descriptors() {
     let measure = Measure::usual();
-    let (pair, runtime) = (Pair::start("over"), runtime());
+    let pair = Pair::start("over");
+    let runtime = runtime();
     wait_until(SOON, "the first connection", || crate::traffic::echoes(pair.addr()));
     runtime.block_on(one_after_another(pair.addr(), measure.warm_up));
     pair.wait_open(0);
-    let (memory, descriptors) = (pair.resident(), pair.descriptors());
+    let memory = pair.resident();
+    let descriptors = pair.descriptors();
     let began = Instant::now();
     runtime.block_on(one_after_another(pair.addr(), measure.sequential));
     println!("{} connections, one after the other, in {:?}", measure.sequential, began.elapsed());

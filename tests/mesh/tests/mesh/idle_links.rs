@@ -18,7 +18,8 @@ const IDLE_LIMIT: Duration = Duration::from_secs(90);
 fn wait_at_most(gateway: &Gateway, counter: &str, limit: f64) {
     let mut samples = VecDeque::new();
     wait_until(IDLE_LIMIT, &format!("at most {limit} of {counter} in {WINDOW:?}"), || {
-        let (before, count) = (Instant::now(), gateway.scrape().sum(counter, ""));
+        let before = Instant::now();
+        let count = gateway.scrape().sum(counter, "");
         assert!(count > 0.0, "no {counter}");
         samples.push_back((Instant::now(), count));
         samples.retain(|(_, earlier)| count - earlier <= limit);

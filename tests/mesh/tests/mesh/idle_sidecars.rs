@@ -39,7 +39,8 @@ fn sessions(cluster: &Cluster) -> f64 {
 
 #[test]
 fn idle_peers_with_three_gateways_send_few_packets_and_keep_their_sessions() {
-    let (mesh, page) = (Mesh::new("idle-packets"), Service::http("page"));
+    let mesh = Mesh::new("idle-packets");
+    let page = Service::http("page");
     let iad = mesh.cluster("iad").gateways(3).start();
     let server = mesh.sidecar(&iad, "server").serve(SERVICE, page.addr()).start();
     let client = mesh.sidecar(&iad, "client").listen(SERVICE).start();
@@ -57,9 +58,11 @@ fn idle_peers_with_three_gateways_send_few_packets_and_keep_their_sessions() {
         .map(|name| format!("causeway_{name}_total"))
         .map(|name| scrapes.iter().map(|scrape| scrape.sum(&name, "")).sum::<f64>())
     };
-    let (began, before) = (Instant::now(), count());
+    let began = Instant::now();
+    let before = count();
     std::thread::sleep(WINDOW);
-    let (after, seconds) = (count(), began.elapsed().as_secs_f64());
+    let after = count();
+    let seconds = began.elapsed().as_secs_f64();
     let [probes, missed, quic, reconnects] =
         std::array::from_fn(|at| (after[at] - before[at]) / seconds / 2.0);
     println!("per sidecar and second: {probes:.1} probes, {missed:.1} missed, {quic:.1} QUIC");
@@ -72,7 +75,8 @@ fn idle_peers_with_three_gateways_send_few_packets_and_keep_their_sessions() {
 
 #[test]
 fn the_first_call_after_idleness_avoids_gateways_that_have_just_died() {
-    let (mesh, page) = (Mesh::new("idle-failover"), Service::http("page"));
+    let mesh = Mesh::new("idle-failover");
+    let page = Service::http("page");
     let (mut iad, mut phx) = mesh.pair(2);
     let server = mesh.sidecar(&phx, "server").serve(SERVICE, page.addr()).start();
     mesh.ok(&["export", "page.shop", "--context", "phx"]);
@@ -95,7 +99,8 @@ fn the_first_call_after_idleness_avoids_gateways_that_have_just_died() {
 
 #[test]
 fn a_silent_idle_sidecar_loses_its_lease_and_session_and_returns() {
-    let (mesh, page) = (Mesh::new("idle-silence"), Service::http("page"));
+    let mesh = Mesh::new("idle-silence");
+    let page = Service::http("page");
     let iad = mesh.cluster("iad").start();
     let server = mesh.sidecar(&iad, "server").serve(SERVICE, page.addr()).start();
     wait_idle(&server, 1.0);

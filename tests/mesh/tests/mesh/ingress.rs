@@ -96,7 +96,8 @@ fn routes_choose_backends_for_a_name_that_nothing_serves() {
 #[test]
 fn server_names_choose_certificates_and_a_reload_keeps_connections() {
     let Some(edge) = Edge::new("ingress-tls", "curl") else { return };
-    let (app, other) = (reflector(), Service::http("other"));
+    let app = reflector();
+    let other = Service::http("other");
     let [first, wildcard, own] = [("a.test", EC), ("*.b.test", RSA), ("own.b.test", EC)]
         .map(|(host, key)| edge.certify(host, key));
     let [chain, key] = ["crt", "key"].map(|extension| edge.pki.file("own.b.test", extension));
@@ -154,8 +155,8 @@ fn only_listed_proxies_name_the_client_and_its_limit_follows_that_name() {
         || edge.curl("--interface 127.0.0.8 -H x-forwarded-for:10.0.0.1,192.0.2.1 a.test:8080");
     assert_has(&through_proxy(), &["-for: 192.0.2.1, 127.0.0.8\n", "x-real-ip: 192.0.2.1\n"]);
     let open = |client: &str| {
-        let (mut tcp, header) =
-            (edge.connect(HTTP), format!("PROXY TCP4 {client} 192.0.2.9 5 80\r\n"));
+        let mut tcp = edge.connect(HTTP);
+        let header = format!("PROXY TCP4 {client} 192.0.2.9 5 80\r\n");
         tcp.write_all(&[header.into_bytes(), upgrade_request("/")].concat()).unwrap();
         read_head(&mut tcp).is_ok_and(|head| head.contains(" 101 ")).then_some(tcp)
     };

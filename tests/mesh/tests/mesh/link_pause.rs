@@ -26,7 +26,8 @@ impl LinkedClusters {
     fn start(name: &str) -> Self {
         let mesh = Mesh::new(name);
         let (iad, phx) = mesh.pair(1);
-        let (orders, payments) = (Service::echo(), Service::echo());
+        let orders = Service::echo();
+        let payments = Service::echo();
         let web = mesh
             .sidecar(&iad, "web")
             .serve("orders.shop:80", orders.addr())

@@ -83,7 +83,8 @@ fn clusters_with_the_same_id_or_trust_domain_cannot_link() {
 fn traffic_uses_whichever_address_of_a_gateway_answers() {
     let mesh = Mesh::new("link-addresses");
     let iad = mesh.cluster("iad").start();
-    let (ip, nobody) = (loopback(), loopback());
+    let ip = loopback();
+    let nobody = loopback();
     let advertised =
         [format!("cluster={ip}:7443"), format!("link={nobody}:7443"), format!("link={ip}:7443")];
     let phx = advertised
@@ -91,7 +92,8 @@ fn traffic_uses_whichever_address_of_a_gateway_answers() {
         .fold(mesh.cluster("phx"), |phx, address| phx.flag("--advertise", address));
     let phx = phx.at(&[ip]).start();
     mesh.link(&iad, &phx);
-    let (orders, payments) = (Service::echo(), Service::echo());
+    let orders = Service::echo();
+    let payments = Service::echo();
     let web = mesh
         .sidecar(&iad, "web")
         .serve("orders.shop:80", orders.addr())
@@ -132,7 +134,8 @@ fn a_token_for_an_imported_service_does_not_shadow_the_import() {
 fn a_removed_link_carries_nothing_in_either_direction() {
     let mesh = Mesh::new("link-remove");
     let (iad, phx) = mesh.pair(1);
-    let (orders, payments) = (Service::echo(), Service::echo());
+    let orders = Service::echo();
+    let payments = Service::echo();
     let web = mesh
         .sidecar(&iad, "web")
         .serve("orders.shop:80", orders.addr())
@@ -206,7 +209,8 @@ fn unexport_closes_open_streams() {
 
 #[test]
 fn silent_addresses_in_an_invitation_are_tried_together() {
-    let (mesh, ip) = (Mesh::new("link-silent-addresses"), loopback());
+    let mesh = Mesh::new("link-silent-addresses");
+    let ip = loopback();
     let silent = [(); 7].map(|()| std::net::UdpSocket::bind((ip, 0)).unwrap());
     let addrs = silent.iter().map(|socket| socket.local_addr().unwrap()).chain([(ip, 7443).into()]);
     let iad = mesh.cluster("iad").at(&[ip]).flag("--advertise", &format!("cluster={ip}:7443"));

@@ -41,7 +41,8 @@ fn load_is_spread_and_a_dead_endpoint_is_replaced() {
     for _ in 0..CONNECTIONS {
         *counts.entry(get(addr, "/").unwrap().text()).or_insert(0_usize) += 1;
     }
-    let (most, least) = (*counts.values().max().unwrap(), *counts.values().min().unwrap());
+    let most = *counts.values().max().unwrap();
+    let least = *counts.values().min().unwrap();
     assert_eq!(counts.len(), ENDPOINTS, "{counts:?}");
     assert!(most * 2 <= least * 5, "the busiest has more than 2.5 times the idlest: {counts:?}");
 

@@ -68,7 +68,8 @@ fn equal_endpoints_get_equal_shares() {
     let took = began.elapsed();
     assert_eq!(failures(&calls, began), Vec::<String>::new());
     let counts = counts(&calls);
-    let (most, least) = (*counts.values().max().unwrap(), *counts.values().min().unwrap());
+    let most = *counts.values().max().unwrap();
+    let least = *counts.values().min().unwrap();
     let ratio = most as f64 / least as f64;
     println!(
         "{connections} connections one after another in {took:?}: {counts:?}, busiest to idlest \
@@ -111,7 +112,8 @@ fn an_endpoint_that_is_ten_times_slower_gets_little() {
     assert!(share < SLOW_SHARE, "{share:.4} of {counts:?}");
     // The other nine share the rest.
     let others = counts.iter().filter(|(name, _)| *name != "phx-3").map(|(_, count)| *count);
-    let (most, least) = (others.clone().max().unwrap(), others.min().unwrap());
+    let most = others.clone().max().unwrap();
+    let least = others.min().unwrap();
     assert!(most as f64 <= least as f64 * 2.0, "{counts:?}");
 
     // After recovery, the endpoint regains its share.

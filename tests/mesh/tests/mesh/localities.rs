@@ -129,7 +129,8 @@ fn endpoint_subsets_cover_all_endpoints() {
     mesh.wait_offer("iad", SERVICE, "phx", MANY as u64);
     for cluster in [&phx, &iad] {
         let mut client = mesh.sidecar(cluster, "client").listen(PORT).start();
-        let (mut seen, mut starts) = (BTreeSet::new(), 1);
+        let mut seen = BTreeSet::new();
+        let mut starts = 1;
         loop {
             seen.extend(counts(&in_turn(client.addr(PORT), 150)).into_keys());
             if seen.len() == MANY {

@@ -4,7 +4,8 @@ use causeway_test_mesh::{Mesh, Process, SOON, get, loopback, wait_until};
 
 #[test]
 fn a_gateway_starts_and_stops_without_a_writable_log() {
-    let (mesh, ip) = (Mesh::new("full-log"), loopback());
+    let mesh = Mesh::new("full-log");
+    let ip = loopback();
     let line = format!("exec causeway {} 2>/dev/full", mesh.gateway_args("iad", ip).join(" "));
     let mut gateway = Process::shell(mesh.dir(), "gateway", &line);
     wait_until(SOON, "the gateway is ready", || {

@@ -43,7 +43,8 @@ pub(crate) struct TransferPair {
 impl TransferPair {
     /// The server has several workers and compression if it `is_current`.
     pub(crate) fn start([gateways, client, server]: [&Mesh; 3], is_current: bool) -> Self {
-        let ((iad, phx), echo) = (gateways.pair(2), Service::echo());
+        let (iad, phx) = gateways.pair(2);
+        let echo = Service::echo();
         let mut server =
             server.sidecar(&phx, "server").serve(PLAIN, echo.addr()).serve(COMPRESSED, echo.addr());
         if is_current {

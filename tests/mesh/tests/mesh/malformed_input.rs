@@ -157,10 +157,8 @@ fn garbage_at_every_port_changes_nothing() {
 
     let mut rng = StdRng::seed_from_u64(SEED);
     let gateway = &iad.gateways[0];
-    let (target, member) = (
-        StoredIdentity::from_gateway(&gateway.data_dir),
-        StoredIdentity::from_sidecar(&web.state_dir),
-    );
+    let target = StoredIdentity::from_gateway(&gateway.data_dir);
+    let member = StoredIdentity::from_sidecar(&web.state_dir);
     let linked = StoredIdentity::from_gateway(&phx.gateways[0].data_dir);
     let udp = [gateway.overlay(), pay.overlay()];
     let tcp = [gateway.admin(), gateway.telemetry(), pay.telemetry()];

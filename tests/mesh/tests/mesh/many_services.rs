@@ -33,7 +33,9 @@ fn start_sidecars(
     runtime: &Runtime,
     all: &[TrafficCounts],
 ) -> Vec<SidecarWithReport> {
-    let (gateway, teams, mut sidecars) = (&iad.gateways[0], all.len() / TEAM_SIZE, Vec::new());
+    let gateway = &iad.gateways[0];
+    let teams = all.len() / TEAM_SIZE;
+    let mut sidecars = Vec::new();
     let cluster = StoredIdentity::from_gateway(&gateway.data_dir).cluster;
     let tokens = (0..teams).map(|team| {
         let served = services_of(team).map(|n| format!(" --service {}:80/http", name(n)));
@@ -43,7 +45,8 @@ fn start_sidecars(
     let tokens: Vec<_> = tokens.map(|output| output.ok().parse().unwrap()).collect();
     export_all(mesh, all.len());
     for (number, ip) in (0..teams * REPLICAS).zip(Ipv4Addr::new(127, 19, 0, 1).to_bits()..) {
-        let (team, ip) = (number / REPLICAS, Ipv4Addr::from_bits(ip).into());
+        let team = number / REPLICAS;
+        let ip = Ipv4Addr::from_bits(ip).into();
         let served = services_of(team).map(name).collect();
         let sidecar = ReportingSidecar::start(ip, gateway.overlay(), &tokens[team], served);
         let called = (1..=CALLERS).flat_map(|next| services_of((team + next) % teams));
@@ -57,11 +60,12 @@ fn start_sidecars(
 
 fn export_all(mesh: &Mesh, services: usize) {
     let exports = (0..services).map(|n| {
-        let (metadata, spec) = (json!({ "name": name(n) }), json!({ "to": ["phx"] }));
+        let metadata = json!({ "name": name(n) });
+        let spec = json!({ "to": ["phx"] });
         json!({ "apiVersion": "causeway/v1", "kind": "Export", "metadata": metadata, "spec": spec })
     });
-    let (exports, file): (Vec<_>, _) =
-        (exports.map(|export| export.to_string()).collect(), mesh.path("exports.yaml"));
+    let exports: Vec<_> = exports.map(|export| export.to_string()).collect();
+    let file = mesh.path("exports.yaml");
     std::fs::write(&file, exports.join("\n---\n")).unwrap();
     mesh.ok(&["apply", "-f", file.to_str().unwrap(), "--context", "iad"]);
 }
@@ -133,9 +137,11 @@ fn every_service_is_counted_and_its_faults_are_found_within_two_seconds() {
         std::env::var("CAUSEWAY_SERVICES").map_or(services, |count| count.parse().unwrap());
     let all: Vec<_> = (0..services).map(calls::counts).collect();
     let mesh = Mesh::new("many-services");
-    let ((iad, _phx), fra) = (mesh.pair(1), mesh.cluster("fra").start());
+    let (iad, _phx) = mesh.pair(1);
+    let fra = mesh.cluster("fra").start();
     mesh.link(&iad, &fra);
-    let (runtime, (sender, mut rounds)) = (Runtime::new().unwrap(), watch::channel(0));
+    let runtime = Runtime::new().unwrap();
+    let (sender, mut rounds) = watch::channel(0);
     let reporting = runtime.spawn(report(start_sidecars(&mesh, &iad, &runtime, &all), sender));
     runtime.block_on(rounds.wait_for(|round| *round >= warm_up)).unwrap();
 
@@ -145,7 +151,8 @@ fn every_service_is_counted_and_its_faults_are_found_within_two_seconds() {
         let later = *rounds.borrow() + if is_measured() { 3 } else { 0 };
         runtime.block_on(rounds.wait_for(|round| *round >= later)).unwrap();
         before();
-        let (began, output) = (Instant::now(), run(&mesh, line));
+        let began = Instant::now();
+        let output = run(&mesh, line);
         println!("{:>5} ms  {}", began.elapsed().as_millis(), output.line);
         slowest = slowest.max(began.elapsed());
         output

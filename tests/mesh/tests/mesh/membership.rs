@@ -24,7 +24,8 @@ fn draining_a_gateway_fails_no_request() {
     let phx = mesh.cluster("phx").start();
     mesh.link(&iad, &phx);
     mesh.wait_voters("iad", 3);
-    let (orders, payments) = (Service::http("orders"), Service::http("payments"));
+    let orders = Service::http("orders");
+    let payments = Service::http("payments");
     let pay = mesh
         .sidecar(&phx, "pay")
         .serve("payments.shop:80", payments.addr())
@@ -50,8 +51,8 @@ fn draining_a_gateway_fails_no_request() {
         }
         has
     });
-    let (node, context) =
-        (iad.gateways[leader].node(), iad.gateways[(leader + 1) % 3].context.clone());
+    let node = iad.gateways[leader].node();
+    let context = iad.gateways[(leader + 1) % 3].context.clone();
     let traffic = [web.addr("payments.shop:80"), pay.addr("orders.shop:80")]
         .map(|addr| Traffic::paced(addr, 100));
     let go_on = |count: u64| traffic.iter().for_each(|traffic| traffic.wait_progress(count));
@@ -121,7 +122,9 @@ fn live_hung_and_dead_gateways_are_removed_permanently() {
     let leader = iad.leader("iad");
     let context = iad.gateways[leader].context.clone();
     let others: Vec<usize> = (0..5).filter(|at| *at != leader).collect();
-    let (live, hung, dead) = (others[0], others[1], others[2]);
+    let live = others[0];
+    let hung = others[1];
+    let dead = others[2];
     let gone = |at: usize, cluster: &Cluster, left: usize, voters: usize| {
         let node = cluster.gateways[at].node();
         let all = mesh.wait_voters(&context, voters);
@@ -165,7 +168,8 @@ fn live_hung_and_dead_gateways_are_removed_permanently() {
 
     // Removing the only voter would lose the registry, so another gateway must become a voter
     // first.
-    let (last, rest) = (iad.gateways[leader].node(), iad.gateways[others[3]].context.clone());
+    let last = iad.gateways[leader].node();
+    let rest = iad.gateways[others[3]].context.clone();
     mesh.run(&["gateways", "remove", &last, "--context", &rest]).refused(&[
         "gateway-last-voter",
         &last,

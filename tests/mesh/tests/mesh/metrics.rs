@@ -109,12 +109,15 @@ impl MetricsReceiver {
 
 #[test]
 fn the_documented_metrics_are_exposed_and_pushed_and_no_others() {
-    let (mesh, receiver) = (Mesh::new("metric-names"), MetricsReceiver::start());
-    let (url, every) = (receiver.url(), "--otlp-interval");
+    let mesh = Mesh::new("metric-names");
+    let receiver = MetricsReceiver::start();
+    let url = receiver.url();
+    let every = "--otlp-interval";
     let iad = mesh.cluster("iad").flag("--otlp-endpoint", &url).flag(every, "1s").start();
     let phx = mesh.cluster("phx").start();
     mesh.link(&iad, &phx);
-    let (http, echo) = (Service::http("orders"), Service::echo());
+    let http = Service::http("orders");
+    let echo = Service::echo();
     let datagrams = UdpSocket::bind("127.0.0.1:0").unwrap();
     let sidecar = |cluster, name| {
         let builder = mesh.sidecar(cluster, name).flag("--metrics-naming", "istio");
@@ -137,7 +140,8 @@ fn the_documented_metrics_are_exposed_and_pushed_and_no_others() {
     client.vip("echo.shop.mesh.");
 
     let later: BTreeSet<String> = AFTER_OTHER_EVENTS.iter().map(ToString::to_string).collect();
-    let (expected, start) = (&documented() - &later, Instant::now());
+    let expected = &documented() - &later;
+    let start = Instant::now();
     let (found, _) = wait_for(2 * SOON, "the metrics appear", || {
         let _ = get(addr("orders.shop:80"), "/");
         datagrams.send_to(b"line", addr("log.shop:514/udp")).unwrap();
@@ -145,7 +149,8 @@ fn the_documented_metrics_are_exposed_and_pushed_and_no_others() {
         let found: BTreeSet<String> = scrapes.iter().flat_map(exposed).collect();
         (expected.is_subset(&found) || start.elapsed() > SOON).then_some(found)
     });
-    let (undocumented, missing) = (&found - &documented(), &expected - &found);
+    let undocumented = &found - &documented();
+    let missing = &expected - &found;
     assert!(undocumented.is_empty(), "add these to docs/metrics.md: {undocumented:#?}");
     assert!(missing.is_empty(), "documented, but not exposed: {missing:#?}");
     assert!(later.is_subset(&documented()));

@@ -21,7 +21,8 @@ fn every_gateway_reaches_a_cluster_behind_symmetric_nat_over_udp() {
     firewall
         .drop_packets(&format!("ip saddr {open} ip daddr {{ {hidden}, {public} }} ct state new"));
     firewall.drop_packets("tcp dport { 443, 7443 }");
-    let (mesh, service) = (Mesh::new("nat"), Service::http("peer"));
+    let mesh = Mesh::new("nat");
+    let service = Service::http("peer");
     let iad = mesh.cluster("iad").gateways(3).at(&[a, b, c]).start();
     let phx = mesh.cluster("phx").at(&[hidden]).start();
     mesh.link(&iad, &phx);
@@ -37,7 +38,9 @@ fn every_gateway_reaches_a_cluster_behind_symmetric_nat_over_udp() {
 fn a_wildcard_listener_works_at_a_secondary_address() {
     let Some(firewall) = Firewall::new("secondary_address") else { return };
     firewall.drop_packets("tcp dport { 443, 7443, 7543 }");
-    let (mesh, service, ip) = (Mesh::new("wildcard"), Service::http("peer"), loopback());
+    let mesh = Mesh::new("wildcard");
+    let service = Service::http("peer");
+    let ip = loopback();
     let [link, cluster] = ["link", "cluster"].map(|audience| format!("{audience}={ip}:7543"));
     let mut iad = mesh.cluster("iad").gateways(0).start();
     iad.add_at(ip, &["--listen", "0.0.0.0:7543", "--advertise", &link, "--advertise", &cluster]);
@@ -50,11 +53,13 @@ fn a_wildcard_listener_works_at_a_secondary_address() {
 #[test]
 fn a_link_uses_tcp_while_large_datagrams_are_dropped_in_one_direction() {
     let Some(firewall) = Firewall::new("large_datagrams") else { return };
-    let (mesh, service) = (Mesh::new("small-udp"), Service::echo());
+    let mesh = Mesh::new("small-udp");
+    let service = Service::echo();
     let (iad, phx) = mesh.pair(1);
     let (_server, client) = sidecars(&mesh, &iad, &phx, &service);
     let transfer = Transfer::start(client.addr(SERVICE));
-    let (from, to) = (iad.gateways[0].ip, phx.gateways[0].ip);
+    let from = iad.gateways[0].ip;
+    let to = phx.gateways[0].ip;
     firewall.drop_packets(&format!("ip saddr {from} ip daddr {to} udp length > 1000"));
     wait_transport(&mesh, SOON, "tcp");
     transfer.wait_progress();

@@ -27,9 +27,11 @@ pub(crate) struct OpenLoopLoad {
 impl OpenLoopLoad {
     /// Starts a request to each of `addrs` at the interval `every`.
     pub(crate) fn start(addrs: &[SocketAddr], every: Duration) -> Self {
-        let (stop, calls) = (Arc::new(AtomicBool::new(false)), Arc::new(Mutex::new(Vec::new())));
+        let stop = Arc::new(AtomicBool::new(false));
+        let calls = Arc::new(Mutex::new(Vec::new()));
         let threads = addrs.iter().zip(1..).map(|(&addr, number)| {
-            let (stop, calls) = (stop.clone(), calls.clone());
+            let stop = stop.clone();
+            let calls = calls.clone();
             // Stagger the start times.
             let mut next = Instant::now() + every * number / u32::try_from(addrs.len()).unwrap();
             std::thread::spawn(move || {

@@ -42,7 +42,8 @@ async fn enrol(mesh: &Mesh, cluster: &Cluster, account: &str) -> JoinedSidecar {
 
 impl Member {
     async fn join(mesh: &Mesh, cluster: &Cluster) -> Self {
-        let (settings, tasks) = (TransportSettings::default(), Tasks::new());
+        let settings = TransportSettings::default();
+        let tasks = Tasks::new();
         let joined = enrol(mesh, cluster, "member").await;
         let overlay = Overlay::bind((loopback(), 0).into(), &settings).unwrap();
         let endpoint = OverlayEndpoint::new(&overlay, None, &settings).unwrap();
@@ -120,7 +121,8 @@ fn runtime() -> tokio::runtime::Runtime {
 fn streams_are_authorized_per_service_not_per_connection() {
     let mesh = Mesh::new("unexported");
     let (iad, phx) = mesh.pair(1);
-    let (open, hidden) = (Service::echo(), Service::echo());
+    let open = Service::echo();
+    let hidden = Service::echo();
     let pay = mesh
         .sidecar(&phx, "pay")
         .serve("open.shop:80", open.addr())
@@ -188,7 +190,8 @@ impl MisbehavingMember {
         let attached = joined.attached();
         let socket = UdpSocket::bind((loopback(), 0)).unwrap();
         socket.set_read_timeout(Some(SOON)).unwrap();
-        let (cluster, secret) = (joined.cluster().id, &attached.probe_key);
+        let cluster = joined.cluster().id;
+        let secret = &attached.probe_key;
         let mut cookie = [0; 16];
         for seq in 1..=2 {
             let probe = Probe {
@@ -252,7 +255,8 @@ fn forged_ids_and_probes_are_dropped_and_counted_by_reason() {
     let target = u64::from_str_radix(workloads[0]["id"].as_str().unwrap(), 16).unwrap();
     let joined = runtime().block_on(enrol(&mesh, &iad, "rogue"));
     let rogue = MisbehavingMember::admitted(&joined, gateway);
-    let (cluster, key) = (rogue.cluster, rogue.key.clone());
+    let cluster = rogue.cluster;
+    let key = rogue.key.clone();
     let victims = |nonce| key.encode(cluster, WorkloadId(target), nonce);
 
     // Spoofed source IDs.
@@ -322,7 +326,8 @@ fn forged_ids_and_probes_are_dropped_and_counted_by_reason() {
 
 #[test]
 fn a_member_knows_the_rtt_to_a_cluster_before_it_connects() {
-    let (mesh, service) = (Mesh::new("link-rtt"), Service::echo());
+    let mesh = Mesh::new("link-rtt");
+    let service = Service::echo();
     let (iad, phx) = mesh.pair(1);
     let _pay = mesh.sidecar(&phx, "pay").serve("open.shop:80", service.addr()).start();
     mesh.ok(&["export", "open.shop", "--context", "phx"]);

@@ -70,7 +70,8 @@ impl Regions {
     fn start(hosts: Hosts) -> Self {
         let mesh = Mesh::new("regions");
         hosts.enter("fra");
-        let (listen, late) = ((FRA_FAR, 7443).into(), Impairment::CLEAR.with_delay(FAR));
+        let listen = (FRA_FAR, 7443).into();
+        let late = Impairment::CLEAR.with_delay(FAR);
         let relay = Relay::start(listen, (FRA, 7443).into(), late, late, 1).unwrap();
         let start = |name, ip: Ipv4Addr, link: Ipv4Addr| {
             hosts.enter(name);

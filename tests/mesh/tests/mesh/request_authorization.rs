@@ -142,15 +142,18 @@ struct World {
 
 impl World {
     fn start(name: &str) -> Self {
-        let (mesh, heard) = (Mesh::new(name), RequestLog::default());
+        let mesh = Mesh::new(name);
+        let heard = RequestLog::default();
         let iad = mesh.cluster("iad").start();
         let service = heard.application();
-        let (mut server, mut client) = (mesh.sidecar(&iad, "server"), mesh.sidecar(&iad, "web"));
+        let mut server = mesh.sidecar(&iad, "server");
+        let mut client = mesh.sidecar(&iad, "web");
         for name in ["public.shop:80", "admin.shop:80"] {
             (server, client) =
                 (server.serve(&format!("{name}/http"), service.addr()), client.listen(name));
         }
-        let (server, client) = (server.start(), client.start());
+        let server = server.start();
+        let client = client.start();
         apply(&mesh, "iad", "public.shop", &["action: allow, to: [{ paths: [/public/*] }]"]);
         apply(
             &mesh,

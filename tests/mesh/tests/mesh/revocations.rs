@@ -55,8 +55,8 @@ fn id(mesh: &Mesh, at: &str, account: &str) -> String {
 #[track_caller]
 fn ends_soon(what: &str, at: Instant, stream: &TcpStream, told: &Receiver<Instant>) {
     ended(stream);
-    let (client, server) =
-        (at.elapsed(), told.recv_timeout(SOON).unwrap().saturating_duration_since(at));
+    let client = at.elapsed();
+    let server = told.recv_timeout(SOON).unwrap().saturating_duration_since(at);
     println!("{what}: the client's end after {client:?}, the server's after {server:?}");
     assert!(client < WITHIN && server < WITHIN, "{what}: {client:?} and {server:?}");
 }
@@ -82,10 +82,8 @@ fn revoked_workload_and_identity_are_disconnected_in_both_clusters() {
     mesh.ok(&["export", "payments.shop", "--context", "phx"]);
     mesh.wait_offer("iad", "payments.shop", "phx", 1);
     let addr = web.addr("payments.shop:80");
-    let (caller, server) = (
-        StoredIdentity::from_sidecar(&web.state_dir),
-        StoredIdentity::from_sidecar(&pay.state_dir),
-    );
+    let caller = StoredIdentity::from_sidecar(&web.state_dir);
+    let server = StoredIdentity::from_sidecar(&pay.state_dir);
 
     // Revoke one workload by its key. Its token is still valid, so it requests a new certificate by
     // itself.

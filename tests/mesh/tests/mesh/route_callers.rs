@@ -17,7 +17,8 @@ fn a_route_for_callers_of_one_namespace_changes_nothing_for_others() {
             ["token", "create", "--namespace", namespace, "--account", "web", "--context", "iad"];
         mesh.sidecar(&iad, namespace).token(&mesh.ok(&args)).listen(PORT).start()
     };
-    let (bank, other) = (caller("bank"), caller("mail"));
+    let bank = caller("bank");
+    let other = caller("mail");
     let seen = |caller: &causeway_test_mesh::Sidecar| {
         let answer = Client::new(caller.addr(PORT)).ask("GET /", &[]);
         (answer.status, answer.field("x-route").to_owned())

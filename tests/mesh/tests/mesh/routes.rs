@@ -28,7 +28,8 @@ impl Shop {
     fn start(name: &str) -> Self {
         let mesh = Mesh::new(name);
         let (iad, phx) = mesh.pair(1);
-        let (old, new) = (vec![Web::start("v1-a"), Web::start("v1-b")], Web::start("v2"));
+        let old = vec![Web::start("v1-a"), Web::start("v1-b")];
+        let new = Web::start("v2");
         let serve = |cluster, name: &str, port: &str, web: &Web| {
             mesh.sidecar(cluster, name).serve(port, web.addr()).start()
         };
@@ -441,7 +442,8 @@ fn per_client_rate_limits_come_from_the_cluster_of_the_service() {
 
 /// Sends `count` requests. Returns the new service's share and the number of failures.
 fn share(client: &mut Client, count: u32) -> (f64, u32) {
-    let (mut new, mut failed) = (0, 0);
+    let mut new = 0;
+    let mut failed = 0;
     for _ in 0..count {
         let answer = client.ask("GET /", &[]);
         failed += u32::from(answer.status != 200);
@@ -477,9 +479,11 @@ fn a_canary_gets_its_share_and_a_change_under_load_fails_nothing() {
     let changed = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let load = callers.map(|caller| {
-            let (changed, mut client) = (&changed, shop.client(caller));
+            let changed = &changed;
+            let mut client = shop.client(caller);
             scope.spawn(move || {
-                let (mut failed, mut late) = (0, None);
+                let mut failed = 0;
+                let mut late = None;
                 let mut since = None;
                 // The new weights must apply within a second of the change.
                 while since.is_none_or(|since: Instant| since.elapsed() < WITHIN) {

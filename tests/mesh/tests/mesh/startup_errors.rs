@@ -89,7 +89,8 @@ fn port_in_use_is_reported_with_its_flag() {
             &telemetry,
         ])
     };
-    let (free, overlay) = (format!("{}:0", loopback()), taken_overlay.local_addr().unwrap());
+    let free = format!("{}:0", loopback());
+    let overlay = taken_overlay.local_addr().unwrap();
     base(free.clone(), format!("{taken}=a.b:80"), free.clone())
         .refused(&[&taken.to_string(), "--listen"]);
     base(free.clone(), format!("{free}=a.b:80"), taken.to_string())
@@ -107,7 +108,8 @@ fn sidecar_cannot_serve_a_service_that_its_identity_does_not_allow() {
     let mut pay = mesh.sidecar(&iad, "pay").serve("payments.shop:80", service.addr()).start();
     pay.process.kill();
     // The stored identity is for payments.shop, so no token is needed.
-    let (state, overlay) = (pay.state_dir.to_str().unwrap(), format!("{}:0", pay.ip));
+    let state = pay.state_dir.to_str().unwrap();
+    let overlay = format!("{}:0", pay.ip);
     let serve = format!("orders.shop:80={}", service.addr());
     let orders =
         || mesh.run(&["sidecar", "--state-dir", state, "--overlay", &overlay, "--serve", &serve]);

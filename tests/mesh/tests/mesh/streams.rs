@@ -154,7 +154,8 @@ fn a_reader_that_stalls_stops_the_writer_and_bounds_memory() {
     let wait = Arc::new(Mutex::new(wait));
     let (service, told) = reporting(move |mut stream| {
         wait.lock().unwrap().recv().map_err(io::Error::other)?;
-        let (mut block, mut at) = (vec![0; BLOCK], 0);
+        let mut block = vec![0; BLOCK];
+        let mut at = 0;
         while at < TOTAL {
             stream.read_exact(&mut block)?;
             let (words, _) = block.as_chunks::<8>();
@@ -171,7 +172,9 @@ fn a_reader_that_stalls_stops_the_writer_and_bounds_memory() {
     let mut stream = path.connect();
     stream.set_nonblocking(true).unwrap();
     let block = |at: u64| (at / 8..).take(BLOCK / 8).flat_map(word).collect::<Vec<u8>>();
-    let (mut sent, mut pending, mut told_to_go) = (0, block(0), false);
+    let mut sent = 0;
+    let mut pending = block(0);
+    let mut told_to_go = false;
     let mut progress = Instant::now();
     while sent < TOTAL {
         match stream.write(&pending) {

@@ -68,13 +68,15 @@ impl Transfer {
     pub(crate) fn start(addr: SocketAddr) -> Self {
         let mut stream = TcpStream::connect(addr).unwrap();
         stream.set_read_timeout(Some(SOON)).unwrap();
-        let (blocks, stop) = (Arc::<AtomicU64>::default(), Arc::<AtomicBool>::default());
-        let (count, stopped) = (blocks.clone(), stop.clone());
+        let blocks = Arc::<AtomicU64>::default();
+        let stop = Arc::<AtomicBool>::default();
+        let count = blocks.clone();
+        let stopped = stop.clone();
         let longest_pause = std::thread::spawn(move || {
             let mut longest = Duration::ZERO;
             while !stopped.load(Relaxed) {
-                let (block, sent) =
-                    (count.load(Relaxed).to_be_bytes().repeat(2048), Instant::now());
+                let block = count.load(Relaxed).to_be_bytes().repeat(2048);
+                let sent = Instant::now();
                 let mut echo = vec![0; block.len()];
                 stream.write_all(&block).unwrap();
                 stream.read_exact(&mut echo).unwrap();
@@ -141,7 +143,8 @@ fn wait_no_tunnels(scrape: impl Fn() -> Scrape) {
 #[test]
 fn a_transfer_survives_blocked_udp_between_gateways() {
     let Some(firewall) = Firewall::new("between_gateways") else { return };
-    let (mesh, service) = (Mesh::new("tcp-link"), Service::echo());
+    let mesh = Mesh::new("tcp-link");
+    let service = Service::echo();
     let (iad, phx) = mesh.pair(1);
     let (_server, client) = sidecars(&mesh, &iad, &phx, &service);
     wait_transport(&mesh, SOON, "udp");
@@ -167,7 +170,8 @@ fn a_transfer_survives_blocked_udp_between_gateways() {
 #[test]
 fn a_transfer_survives_blocked_udp_at_either_sidecar() {
     let Some(firewall) = Firewall::new("at_either_sidecar") else { return };
-    let (mesh, service) = (Mesh::new("tcp-sidecar"), Service::echo());
+    let mesh = Mesh::new("tcp-sidecar");
+    let service = Service::echo();
     let (iad, phx) = mesh.pair(1);
     let (server, client) = sidecars(&mesh, &iad, &phx, &service);
     let transfer = Transfer::start(client.addr(SERVICE));
@@ -192,8 +196,10 @@ fn a_transfer_survives_blocked_udp_at_either_sidecar() {
 fn a_mesh_forms_where_udp_never_works() {
     let Some(firewall) = Firewall::new("never_works") else { return };
     firewall.drop_packets("meta l4proto udp");
-    let (mesh, service) = (Mesh::new("tcp-only"), Service::http("peer"));
-    let (iad, phx) = (mesh.cluster("iad").gateways(2).start(), mesh.cluster("phx").start());
+    let mesh = Mesh::new("tcp-only");
+    let service = Service::http("peer");
+    let iad = mesh.cluster("iad").gateways(2).start();
+    let phx = mesh.cluster("phx").start();
     mesh.link(&iad, &phx);
     let (_server, client) = sidecars(&mesh, &iad, &phx, &service);
     let neighbor = mesh.sidecar(&phx, "neighbor").listen(SERVICE).start();
@@ -237,7 +243,8 @@ fn a_cluster_that_can_only_connect_out_to_port_443_is_reachable() {
     firewall.drop_udp_between(open, closed);
     firewall.drop_packets(&format!("ip saddr {open} ip daddr {closed} tcp flags syn / syn,ack"));
     firewall.drop_packets(&format!("ip saddr {closed} ip daddr {open} tcp dport != 443"));
-    let (mesh, service) = (Mesh::new("tcp-outgoing"), Service::http("peer"));
+    let mesh = Mesh::new("tcp-outgoing");
+    let service = Service::http("peer");
     let iad = mesh.cluster("iad").at(&[open]).flag("--tcp-listen", &format!("{open}:443")).start();
     let phx = mesh.cluster("phx").at(&[closed]).start();
     mesh.link(&iad, &phx);

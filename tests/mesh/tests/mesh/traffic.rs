@@ -34,9 +34,11 @@ impl Traffic {
     }
 
     fn of(addr: SocketAddr, paths: &[&'static str], every: Duration) -> Self {
-        let (stop, done) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+        let stop = Arc::new(AtomicBool::new(false));
+        let done = Arc::new(AtomicU64::new(0));
         let threads = paths.iter().map(|&path| {
-            let (stop, done) = (stop.clone(), done.clone());
+            let stop = stop.clone();
+            let done = done.clone();
             std::thread::spawn(move || {
                 let mut failures = Vec::new();
                 let mut next = Instant::now();
@@ -103,10 +105,12 @@ struct ConnectionResults {
 
 impl ConnectionLoad {
     pub(crate) fn start(addr: SocketAddr, threads: usize) -> Self {
-        let (stop, done) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+        let stop = Arc::new(AtomicBool::new(false));
+        let done = Arc::new(AtomicU64::new(0));
         let pause = Duration::from_millis(if is_measured() { 2 } else { 20 });
         let thread = |_| {
-            let (stop, done) = (stop.clone(), done.clone());
+            let stop = stop.clone();
+            let done = done.clone();
             std::thread::spawn(move || {
                 let mut made = ConnectionResults::default();
                 while !stop.load(Ordering::Relaxed) {

@@ -26,7 +26,8 @@ struct ShopMesh {
 impl ShopMesh {
     fn start(name: &str) -> Self {
         let mesh = Mesh::new(name);
-        let ((iad, phx), application) = (mesh.pair(1), application());
+        let (iad, phx) = mesh.pair(1);
+        let application = application();
         let payments = mesh.sidecar(&phx, "payments");
         let payments = payments.serve("payments.shop:80/http", application.addr()).start();
         mesh.ok(&["export", "payments.shop", "--context", "phx"]);
@@ -233,7 +234,8 @@ fn assert_link_is_the_cause(shop: &ShopMesh, reason: &str, healthy: &str) {
         detail.ends_with("calls to payments.shop fail").then(|| causes.clone())
     });
     assert!(critical.len() == 1 && critical[0]["reason"] == reason, "{critical:#?}");
-    let (stat, check) = (shop.run("stat").stdout, shop.run("check").stdout);
+    let stat = shop.run("stat").stdout;
+    let check = shop.run("check").stdout;
     let payments = row(&stat, "payments.shop");
     assert!(payments[1..3] == ["phx", healthy] && payments.contains(&"unreachable"), "{stat}");
     assert_eq!(stat.matches("payments.shop").count(), 1, "{stat}");

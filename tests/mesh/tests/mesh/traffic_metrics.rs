@@ -45,7 +45,8 @@ fn wait_sum(sidecar: &Sidecar, name: &str, labels: &[&str], expected: f64) {
 fn check_requests(sidecar: &Sidecar, direction: &str, reporter: &str) {
     // trust domains have a random part
     let logged = sidecar.process.wait_access("a request", |line| line["http.status"] == 200);
-    let (source, destination) = (&logged["src.identity"], &logged["dst.identity"]);
+    let source = &logged["src.identity"];
+    let destination = &logged["dst.identity"];
     let pair = format!(
         "{{direction=\"{direction}\",protocol=\"http\",\
         source_identity={source},source_workload=\"web\",\
@@ -97,7 +98,8 @@ fn check_connection(sidecar: &Sidecar, open: f64) {
 fn both_sidecars_count_traffic_between_two_clusters() {
     let mesh = Mesh::new("traffic-metrics");
     let (iad, phx) = mesh.pair(1);
-    let (statuses, echo) = (status_server(), Service::echo());
+    let statuses = status_server();
+    let echo = Service::echo();
     let pay = mesh.sidecar(&phx, "pay").serve(HTTP, statuses.addr()).serve(TCP, echo.addr());
     let pay = pay.flag("--region", "us-phoenix-1").flag("--zone", "AD-2");
     let pay = pay.flag("--metrics-naming", "istio").start();

@@ -42,7 +42,8 @@ fn a_gateway_that_has_missed_reports_says_so() {
     let _pay = mesh.sidecar(&iad, "pay").serve("pay.shop:80/http", application.addr()).start();
     let web = mesh.sidecar(&iad, "web").listen("pay.shop:80").start();
     mesh.wait_offer("iad", "pay.shop", "iad", 1);
-    let (running, frozen) = (&iad.gateways[0], &iad.gateways[2]);
+    let running = &iad.gateways[0];
+    let frozen = &iad.gateways[2];
     frozen.process.signal(Signal::STOP);
     running.process.wait_log("cannot connect to a gateway of this cluster");
     call(&web, "pay.shop", 5);
@@ -65,7 +66,8 @@ fn a_linked_cluster_learns_the_totals_of_exported_services_and_nothing_else() {
     let _server = server.serve("ledger.shop:80/http", application.addr()).start();
     mesh.ok(&["export", "pay.shop", "--context", "phx"]);
     let hidden = mesh.sidecar(&phx, "hidden").listen("pay.shop:80").listen("ledger.shop:80");
-    let (hidden, web) = (hidden.start(), mesh.sidecar(&iad, "web").listen("pay.shop:80").start());
+    let hidden = hidden.start();
+    let web = mesh.sidecar(&iad, "web").listen("pay.shop:80").start();
     mesh.wait_offer("iad", "pay.shop", "phx", 1);
     call(&hidden, "pay.shop", 7);
     call(&hidden, "ledger.shop", 3);

@@ -124,7 +124,9 @@ fn two_clusters_without_a_network_between_them_meet_through_a_third() {
         hosts.enter(name);
         mesh.cluster(name).gateways(addresses.len()).at(addresses).start()
     };
-    let (phx, iad, fra) = (start("phx", &[PHX]), start("iad", &[IAD]), start("fra", &[FRA, FRA_2]));
+    let phx = start("phx", &[PHX]);
+    let iad = start("iad", &[IAD]);
+    let fra = start("fra", &[FRA, FRA_2]);
     hosts.enter("iad");
     let far = UdpSocket::bind((IAD, 0)).unwrap().connect((FRA, 7443));
     assert!(far.is_err(), "iad and fra have a network between them");

@@ -24,7 +24,8 @@ fn resolve(name: &str, kind: u8) -> Option<IpAddr> {
     socket.send(&question).ok()?;
     let mut answer = [0; 512];
     let length = socket.recv(&mut answer).ok()?;
-    let (count, end) = (answer[7], &answer[..length]);
+    let count = answer[7];
+    let end = &answer[..length];
     // With one answer and no additional records, the address is at the end of the message.
     let size = if kind == A { 4 } else { 16 };
     if count != 1 || answer[11] != 0 {
@@ -68,7 +69,8 @@ fn virtual_addresses_that_are_remembered_work_across_restarts() {
     const NAME: &str = "vips::virtual_addresses_that_are_remembered_work_across_restarts";
     let Some((_hosts, mesh)) = prepared("vips", NAME) else { return };
     let mut iad = mesh.cluster("iad").start();
-    let (service, datagrams) = (Service::echo(), echo_datagrams());
+    let service = Service::echo();
+    let datagrams = echo_datagrams();
     let mut pay = mesh
         .sidecar(&iad, "pay")
         .serve("payments.shop:80", service.addr())
@@ -86,7 +88,8 @@ fn virtual_addresses_that_are_remembered_work_across_restarts() {
     flows.iter().for_each(|addr| assert!(returns(*addr), "{addr}"));
 
     // The name is not resolved again from here on. First, a hot restart.
-    let (open, connecting) = (echoing(v4), ConnectionLoad::start(v4, 2));
+    let open = echoing(v4);
+    let connecting = ConnectionLoad::start(v4, 2);
     let over_v6 = ConnectionLoad::start(v6, 1);
     connecting.wait_progress(50);
     let mut old = web.hot_restart();

@@ -56,7 +56,8 @@ pub(crate) fn run(name: &str, account: Account, line: &str) -> CommandOutput {
         .output()
         .expect("timeout is there, as sh is");
     let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
-    let (stdout, stderr) = (text(output.stdout), text(output.stderr));
+    let stdout = text(output.stdout);
+    let stderr = text(output.stderr);
     CommandOutput { line: line.to_owned(), code: output.status.code(), stdout, stderr }
 }
 

@@ -115,13 +115,14 @@ fn iperf(clusters: &Clusters, family: Family) -> String {
         assert!(received["bytes"].as_f64().is_some_and(|bytes| bytes > 0.0), "{said}");
         received["bits_per_second"].as_f64().unwrap() / 1e6
     };
-    let (up, down) = (json("--bytes 20M"), json("--bytes 20M --reverse --parallel 2"));
+    let up = json("--bytes 20M");
+    let down = json("--bytes 20M --reverse --parallel 2");
     let Stream { bandwidth, iperf_loss, .. } = stream();
     let datagrams = |flags: &str| {
         let said = json(&format!("--udp --bandwidth {bandwidth} --time 1 {flags}"));
         let sum = &said["end"]["sum"];
-        let (lost, packets) =
-            (sum["lost_packets"].as_f64().unwrap(), sum["packets"].as_f64().unwrap());
+        let lost = sum["lost_packets"].as_f64().unwrap();
+        let packets = sum["packets"].as_f64().unwrap();
         assert!(
             packets > 10.0 && lost <= (packets * iperf_loss).max(1.0),
             "{lost} of {packets} are lost: {sum}"
@@ -129,7 +130,8 @@ fn iperf(clusters: &Clusters, family: Family) -> String {
         format!("{lost} of {packets}")
     };
     // On loopback, iperf3's default length exceeds the size of a mesh datagram.
-    let (small, large) = (datagrams("--length 1200"), datagrams(""));
+    let small = datagrams("--length 1200");
+    let large = datagrams("");
     format!(
         "TCP {:.0} Mbit/s, back {:.0}; UDP {small} lost, and {large} large ones",
         speed(&up),
@@ -169,7 +171,8 @@ fn datagrams(clusters: &Clusters, servers: &Servers, family: Family) -> String {
     );
     let said = application(clusters, &line).ok();
     let counted: Value = serde_json::from_str(&said).unwrap();
-    let (sent, back) = (counted["sent"].as_f64().unwrap(), counted["back"].as_f64().unwrap());
+    let sent = counted["sent"].as_f64().unwrap();
+    let back = counted["back"].as_f64().unwrap();
     let lost = (sent - back) / sent;
     assert!(lost < loss, "{:.3} % of a stream to and fro is lost: {said}", lost * 100.0);
     assert!(counted["per_second"].as_f64().unwrap() > f64::from(rate) * 0.9, "{said}");

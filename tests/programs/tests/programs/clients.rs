@@ -56,7 +56,8 @@ impl Bench {
     /// Runs `command` as the application on `host`. `$at` is the mesh name and port of `server`.
     fn run(&self, host: &str, server: &Server, kind: &str, command: &str) -> CommandOutput {
         let home = self.clusters.folder(host, APPLICATION);
-        let (name, port) = (server.name_of(kind), server.port);
+        let name = server.name_of(kind);
+        let port = server.port;
         let line = format!(
             "export HOME={home} host={name}.mesh port={port} at={name}.mesh:{port} {paths}\n\
              cd \"$(mktemp -d -p {home})\"\n{command}",
@@ -97,7 +98,8 @@ fn every_pair_has_the_same_result_directly_and_through_the_mesh() {
         .chain(wanted.iter().map(|server| server.program.as_str()))
         .collect();
     let Some(bench) = Bench::start("clients", &wanted, &programs) else { return };
-    let (mut same, mut differences) = (0, Vec::new());
+    let mut same = 0;
+    let mut differences = Vec::new();
     for pair in &pairs {
         let Some(server) = bench.servers.find(&pair.server) else { continue };
         if !bench.tools.has(&pair.client) {
@@ -193,7 +195,8 @@ fn systemd_resolved_finds_services() {
 /// Validates the tables without running any program.
 #[test]
 fn pair_and_server_tables_are_consistent() {
-    let (pairs, servers) = (pairs(), servers());
+    let pairs = pairs();
+    let servers = servers();
     let different: BTreeSet<_> = pairs.iter().map(|pair| (&pair.client, &pair.server)).collect();
     assert!(different.len() >= 60, "{} pairs", different.len());
     for pair in &pairs {

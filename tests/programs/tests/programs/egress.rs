@@ -75,7 +75,8 @@ fn observed_traffic_becomes_a_dry_run_and_then_an_allow_list() {
     client.gets(PLAIN, "world");
     wait_until(SOON, "the host is listed", || client.operate("egress list").contains(PLAIN));
     assert!(client.operate("stat").contains(PLAIN));
-    let (proposal, other) = (client.operate("egress propose"), format!("{PLAIN}:8080"));
+    let proposal = client.operate("egress propose");
+    let other = format!("{PLAIN}:8080");
     client.apply(&proposal);
     wait_until(SOON, "the dry run reports another port", || {
         client.gets(&other, "world");
@@ -116,7 +117,8 @@ fn observed_traffic_becomes_a_dry_run_and_then_an_allow_list() {
 fn a_forged_name_opens_no_other_address() {
     let Some(client) = CapturedClient::start("egress-forgery") else { return };
     let server = client.unlisted_server();
-    let (addr, probe) = (server.addr(), WORLD_OF_SERVER.to_string());
+    let addr = server.addr();
+    let probe = WORLD_OF_SERVER.to_string();
     client.set_policy("hosts.test", "allow: [{ hosts: ['*.example'] }]");
     wait_until(SOON, "the policy is enforced", || client.curl(&probe).contains(DENIED));
     // The client has not looked the name up.

@@ -147,7 +147,8 @@ fn resolve() {
 
 fn answer(question: &[u8]) -> Option<Vec<u8>> {
     let end = 12 + question.get(12..)?.iter().position(|&byte| byte == 0)? + 1;
-    let (name, kind) = (&question[12..end], question.get(end..end + 2)?);
+    let name = &question[12..end];
+    let kind = question.get(end..end + 2)?;
     let plain: Vec<u8> = PLAIN
         .split('.')
         .flat_map(|label| [&[u8::try_from(label.len()).unwrap()], label.as_bytes()].concat())

@@ -65,7 +65,8 @@ fn outside_traffic_is_passed_or_refused_as_configured() {
     let served = ["--serve".to_owned(), "web.shop:80=127.0.0.1:8000".to_owned()];
     let _server = clusters.sidecar("server", Account::User(SIDECAR), &served);
     clusters.export(&["web.shop"]);
-    let (mesh, client) = ("http://web.shop.mesh/", Client(&clusters));
+    let mesh = "http://web.shop.mesh/";
+    let client = Client(&clusters);
     let world = [
         format!("http://{WORLD}/"),
         format!("http://{WORLD}:8080/"),

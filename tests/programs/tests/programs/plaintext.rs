@@ -46,8 +46,8 @@ fn operate(clusters: &Clusters, args: &[&str]) -> String {
 }
 
 fn set_rules(clusters: &Clusters, rules: &str) {
-    let (file, spec) =
-        (clusters.mesh.path("policy.yaml"), format!("{{ service: web.shop, rules: [{rules}] }}"));
+    let file = clusters.mesh.path("policy.yaml");
+    let spec = format!("{{ service: web.shop, rules: [{rules}] }}");
     let head = "apiVersion: causeway/v1\nkind: AccessPolicy\nmetadata: { name: web.shop }";
     fs::write(&file, format!("{head}\nspec: {spec}\n")).unwrap();
     operate(clusters, &["apply", "-f", file.to_str().unwrap()]);

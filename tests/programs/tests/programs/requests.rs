@@ -50,7 +50,8 @@ impl Regions {
         let output =
             Command::new("sh").args(["-c", line]).current_dir(self.mesh.dir()).output().unwrap();
         let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
-        let (stdout, stderr) = (text(output.stdout), text(output.stderr));
+        let stdout = text(output.stdout);
+        let stderr = text(output.stderr);
         CommandOutput { line: line.to_owned(), code: output.status.code(), stdout, stderr }
     }
 }

@@ -108,7 +108,8 @@ impl Servers {
 
     fn start_all(&mut self, clusters: &Clusters) {
         let home = clusters.folder("server", APPLICATION);
-        let (home, own) = (home.display().to_string(), self.own.display().to_string());
+        let home = home.display().to_string();
+        let own = self.own.display().to_string();
         for program in self.programs.clone() {
             let at = listen(program);
             let (account, line) = match program {
@@ -182,7 +183,8 @@ fn database(clusters: &Clusters, home: &str, at: SocketAddr) -> Process {
     let bin = initdb()
         .map(|path| format!("{}/", path.parent().expect("a folder").display()))
         .unwrap_or_default();
-    let (data, word) = (format!("{home}/db"), format!("{home}/password"));
+    let data = format!("{home}/db");
+    let word = format!("{home}/password");
     fs::write(&word, PASSWORD).unwrap();
     fs::set_permissions(&word, Permissions::from_mode(0o644)).unwrap();
     let account = Account::User(APPLICATION);
@@ -208,7 +210,8 @@ pub(crate) fn key(clusters: &Clusters) -> PathBuf {
 
 /// The command line of an SSH server that has its own host key and authorizes the client's key.
 fn sshd(clusters: &Clusters, at: SocketAddr) -> String {
-    let (own, client) = (clusters.mesh.path("sshd-key"), key(clusters));
+    let own = clusters.mesh.path("sshd-key");
+    let client = key(clusters);
     for path in [&own, &client] {
         let line = format!("ssh-keygen -q -t ed25519 -N '' -f {}", path.display());
         clusters.run("server", Account::Root, &line).ok();

@@ -37,7 +37,8 @@ impl IpBatch {
     pub(super) fn parse(bytes: &[u8]) -> Option<Self> {
         let packet =
             bytes.get(VNET..).filter(|packet| packet.len() >= 20 && packet[0] >> 4 == 4)?;
-        let (protocol, transport_at) = (packet[9], usize::from(packet[0] & 0x0f) * 4);
+        let protocol = packet[9];
+        let transport_at = usize::from(packet[0] & 0x0f) * 4;
         let gso_size = usize::from(u16::from_ne_bytes([bytes[4], bytes[5]]));
         let (headers, segment) = match protocol {
             _ if bytes[1] == 0 || gso_size == 0 => (0, packet.len()),

@@ -211,7 +211,8 @@ async fn check_webhook(
     enabled: &[Namespace],
     webhooks: Option<&[WebhookSet]>,
 ) -> Option<CheckResult> {
-    let (finding, kubectl) = (CheckBuilder::new("webhook"), client.kubectl);
+    let finding = CheckBuilder::new("webhook");
+    let kubectl = client.kubectl;
     let mut names = enabled.iter().map(name_of);
     let namespace = names.find(|name| ![kubectl.namespace, SYSTEM_NAMESPACE].contains(name))?;
     let seen = format!("a new pod in namespace {namespace} would get no sidecar");

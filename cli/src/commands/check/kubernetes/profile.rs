@@ -78,7 +78,8 @@ fn shared_ports(objects: &ListedObjects, pods: &[&Pod]) -> Option<CheckResult> {
     }
     let mut groups = BTreeSet::new();
     for pod in pods.iter().filter(|pod| setting(pod, "inbound.shared-ports") != Some("enforce")) {
-        let (manifest, namespace) = (json!(pod), namespace_of(*pod));
+        let manifest = json!(pod);
+        let namespace = namespace_of(*pod);
         let mut by_port = BTreeMap::<u16, BTreeSet<&str>>::new();
         for (name, service) in services.get(namespace).into_iter().flatten() {
             for port in service.tcp_targets(&manifest, namespace).into_values() {

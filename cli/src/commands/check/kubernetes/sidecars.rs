@@ -127,7 +127,8 @@ fn groups(pods: &[Pod], now: Timestamp) -> Vec<FailingSidecarGroup<'_>> {
         *count += 1;
         broken.extend(FailingSidecar::from_pod(pod, now));
     }
-    let (mut whole, mut single) = (Vec::new(), Vec::new());
+    let mut whole = Vec::new();
+    let mut single = Vec::new();
     for (node, (count, mut broken)) in nodes {
         if count > 1 && broken.len() == count && !node.is_empty() {
             let names = broken.iter().map(FailingSidecar::name).collect();
@@ -159,7 +160,8 @@ fn evaluate(
 ) -> CheckResult {
     let FailingSidecarGroup { node, sample, names } = group;
     let seconds = sample.unready.map(|unready| unready.as_secs().unsigned_abs());
-    let (count, names) = (names.len(), abbreviate_list(names));
+    let count = names.len();
+    let names = abbreviate_list(names);
     let seen = match (node, seconds.map(output::duration)) {
         (Some(node), Some(time)) => {
             format!(

@@ -76,7 +76,8 @@ enum FieldType {
 
 impl FieldType {
     fn allows(self, value: &Value) -> bool {
-        let (text, number) = (value.as_str(), value.as_u64());
+        let text = value.as_str();
+        let number = value.as_u64();
         match self {
             Text => text.is_some(),
             Name => text.is_some_and(|text| text.contains(|c: char| c.is_ascii_alphanumeric())),
@@ -199,8 +200,8 @@ fn visit(
     if !expected.allows(value) {
         let path = path.trim_start_matches('.').to_owned();
         if !found.iter().any(|known| known.path == path) {
-            let (message, is_placeholder) =
-                (expected.explain(value), expected.is_placeholder(value));
+            let message = expected.explain(value);
+            let is_placeholder = expected.is_placeholder(value);
             found.push(MistypedField { path, message, is_placeholder });
         }
         return;

@@ -28,7 +28,8 @@ pub(super) fn parse(
     }
     let text = &to_yaml_1_2(text);
     let options = options! { emit_anchor_events: true };
-    let (events, anchors) = (Parser::new_from_str_with_options(text, options), BTreeMap::new());
+    let events = Parser::new_from_str_with_options(text, options);
+    let anchors = BTreeMap::new();
     ManifestParser { text, events, span: Span::default(), lines_before, anchors, budget }
         .documents()
 }
@@ -132,7 +133,9 @@ impl<'a> ManifestParser<'a> {
         if depth > MAX_DEPTH {
             return Err(self.error(format!("more than {MAX_DEPTH} levels of nesting")));
         }
-        let (line, anchor, alias) = (self.line(), event.anchor_id(), event.alias_id());
+        let line = self.line();
+        let anchor = event.anchor_id();
+        let alias = event.alias_id();
         let content = match event {
             Event::Scalar(text, style, _, tag) => {
                 YamlContent::Scalar(self.scalar(&text, style, tag.as_deref())?)
@@ -199,7 +202,8 @@ impl<'a> ManifestParser<'a> {
     ) -> Result<YamlContent, YamlSyntaxError> {
         let mut fields = BTreeMap::new();
         while let Some(event) = self.next_in(style)? {
-            let (line, is_merge) = (self.line(), is_merge_key(&event));
+            let line = self.line();
+            let is_merge = is_merge_key(&event);
             let key = self.key(event, depth)?;
             let Some(event) = self.next_in(style)? else { break };
             let value = self.value(event, depth)?;

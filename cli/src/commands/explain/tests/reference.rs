@@ -20,7 +20,8 @@ fn add_tables(path: &str, mapping: &Value, page: &mut String) {
         };
         let description = field["description"].as_str();
         let description = description.unwrap_or_else(|| panic!("{path}.{name} needs a comment"));
-        let (form, description) = (escape(&field_type(field)), escape(description));
+        let form = escape(&field_type(field));
+        let description = escape(description);
         page.push_str(&format!("| `{name}` | {form} | {default} | {description} |\n"));
     }
     for (name, field) in fields.iter().filter(|(_, field)| inner(field).is_some()) {
@@ -45,7 +46,8 @@ fn field_type(field: &Value) -> String {
 
 /// Escapes the Markdown characters outside of code spans.
 fn escape(text: &str) -> String {
-    let (mut escaped, mut is_code) = (String::new(), false);
+    let mut escaped = String::new();
+    let mut is_code = false;
     for c in text.chars() {
         is_code ^= c == '`';
         if c == '|' || (!is_code && "*[<".contains(c)) {

@@ -152,7 +152,8 @@ now      payments.shop             phx       us-phx-1        AD-1,AD-2   \
 
     #[test]
     fn invisible_changes_and_ages_print_nothing() {
-        let (mut stale, mut other) = (service("a.b"), service("a.b"));
+        let mut stale = service("a.b");
+        let mut other = service("a.b");
         stale.offers[1].stale_for = Some(66);
         other.offers[0].identities = vec!["spiffe://iad.mesh/ns/shop/sa/a".into()];
         let of = |format: ListFormat| {

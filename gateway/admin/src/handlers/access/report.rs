@@ -22,14 +22,16 @@ pub(crate) async fn report(
     State(state): State<GatewayState>,
     Extension(peers): Extension<ClusterPeers>,
 ) -> Json<AccessReport> {
-    let (mut counts, mut unresponsive) = (Vec::new(), Vec::new());
+    let mut counts = Vec::new();
+    let mut unresponsive = Vec::new();
     for (node, reply) in query_siblings(&state.replica, &peers).await {
         match reply {
             Some(reply) => counts.push(reply),
             None => unresponsive.push(node.to_string()),
         }
     }
-    let (now, catalog) = (Instant::now(), state.replica.catalog());
+    let now = Instant::now();
+    let catalog = state.replica.catalog();
     let dry_runs = state.telemetry.dry_runs();
     counts.push(dry_runs.counts(now));
     // Counts are complete only since the last gateway started counting.

@@ -31,7 +31,8 @@ pub(super) async fn execute(
         .iter()
         .flat_map(|&plan| plans[plan].steps.iter().map(move |step| (plan, step)))
         .collect();
-    let (mut done, mut last) = (0, None);
+    let mut done = 0;
+    let mut last = None;
     while let Some((_, step)) = steps.get(done) {
         let outcome = match &step.action {
             StepAction::Accept { token, merge } => {

@@ -52,7 +52,8 @@ async fn read_json<T: serde::de::DeserializeOwned>(response: Response) -> T {
 }
 
 async fn listed(fixture: &Fixture, kind: &str, query: ResourceQuery) -> ResourcePage {
-    let (state, worker) = (State(fixture.state.clone()), Extension(RequestWorker::unshared()));
+    let state = State(fixture.state.clone());
+    let worker = Extension(RequestWorker::unshared());
     read_json(list(state, worker, PathParam(kind.into()), QueryParams(query)).await.unwrap()).await
 }
 

@@ -113,9 +113,12 @@ fn warnings(
     scope: &EvacuationScope,
     observed: &FleetObservation,
 ) -> Vec<ApiWarning> {
-    let (own, mut all) = (&state.replica.node.cluster().name, Vec::new());
+    let own = &state.replica.node.cluster().name;
+    let mut all = Vec::new();
     let mut warn = |reason: &str, name: &str, message| {
-        let (reason, path, name) = (reason.to_owned(), "cluster".to_owned(), name.to_owned());
+        let reason = reason.to_owned();
+        let path = "cluster".to_owned();
+        let name = name.to_owned();
         all.push(ApiWarning { reason, path, name, closest: None, message });
     };
     for (cluster, error) in &observed.missing {

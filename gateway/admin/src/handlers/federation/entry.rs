@@ -67,7 +67,8 @@ pub(crate) async fn preview(
     let entry = parse(&request, own)?;
     let catalog = state.replica.registry.current().await?;
     catalog.require_no_federation()?;
-    let (mut roster, mut warnings) = (None, Vec::new());
+    let mut roster = None;
+    let mut warnings = Vec::new();
     if let Some(token) = &entry.token {
         let found = Box::pin(membership::preview(&state, token, entry.labels.clone())).await?;
         warnings
@@ -84,7 +85,8 @@ pub(crate) async fn preview(
         exports.push(widened(&catalog, export, &members));
         tokio::task::consume_budget().await;
     }
-    let (name, digest) = (entry.name.to_string(), digest(&catalog));
+    let name = entry.name.to_string();
+    let digest = digest(&catalog);
     Ok(Json(FederationPreview { name, members: names, exports, digest, warnings }))
 }
 

@@ -36,7 +36,8 @@ pub(crate) async fn invite(
     };
     let ttl = Duration::from_secs(ttl);
     let token = membership::invite(&state, &actor.0, invitee, ttl, terms).await?;
-    let (id, expires_at) = (token.core.id_text(), token.core.expires_at);
+    let id = token.core.id_text();
+    let expires_at = token.core.expires_at;
     Ok(Json(CreatedToken { id, token: token.to_string(), expires_at, warnings: Vec::new() }))
 }
 

@@ -43,7 +43,8 @@ pub(super) async fn detail(state: &GatewayState, name: &ServiceName) -> Option<S
         ))
     });
     endpoints.truncate(MAX_ENDPOINTS);
-    let (catalog, paths) = (state.replica.catalog(), state.forwarder.paths());
+    let catalog = state.replica.catalog();
+    let paths = state.forwarder.paths();
     let vips = vips(&state.replica, &catalog, name);
     let offers = service.offers.into_iter().map(|mut offer| {
         let link = catalog.links().find(|link| link.peer.name.as_str() == offer.cluster);

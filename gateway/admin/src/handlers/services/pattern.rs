@@ -59,7 +59,8 @@ impl ServiceNamePattern {
 
     /// Returns a lower bound for the matching names.
     pub(super) fn lower_bound(&self) -> Bound<ServiceName> {
-        let (service, namespace) = (literal_prefix(&self.service), literal_prefix(&self.namespace));
+        let service = literal_prefix(&self.service);
+        let namespace = literal_prefix(&self.namespace);
         // A prefix that ends in a hyphen is not a valid label. Without the hyphen it is, and it
         // sorts earlier.
         let label = |text: &str| text.trim_end_matches('-').parse::<Label>().ok();
@@ -81,7 +82,8 @@ impl ServiceNamePattern {
                 part > prefix && !part.starts_with(prefix)
             }
         };
-        let (service, namespace) = (name.service().as_str(), name.namespace().as_str());
+        let service = name.service().as_str();
+        let namespace = name.namespace().as_str();
         beyond(namespace, &self.namespace)
             || (namespace == self.namespace && beyond(service, &self.service))
     }
@@ -159,7 +161,8 @@ mod tests {
             text in "[ab*]{1,3}\\.[ab*]{1,3}", a in "[ab0]{1,3}\\.[ab0]{1,3}",
             b in "[ab0]{1,3}\\.[ab0]{1,3}"
         ) {
-            let (pattern, mut names) = (pattern(&text), [name(&a), name(&b)]);
+            let pattern = pattern(&text);
+            let mut names = [name(&a), name(&b)];
             names.sort();
             prop_assert!(!pattern.is_past(&names[0]) || !pattern.matches(&names[1]));
         }

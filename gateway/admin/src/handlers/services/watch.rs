@@ -135,8 +135,8 @@ impl ServiceWatcher {
         self.needs_rescan = false;
         self.synced = false;
         self.start_scan();
-        let (node, revision) =
-            (self.state.replica.node.id().to_string(), self.state.replica.registry.revision().0);
+        let node = self.state.replica.node.id().to_string();
+        let revision = self.state.replica.registry.revision().0;
         self.opening = Some(ServiceEvent::Snapshot { node, revision });
     }
 
@@ -146,10 +146,8 @@ impl ServiceWatcher {
             ChangedServices::Only(names) => {
                 self.mark_dirty(names);
                 if self.opening.is_none() {
-                    let (node, revision) = (
-                        self.state.replica.node.id().to_string(),
-                        self.state.replica.registry.revision().0,
-                    );
+                    let node = self.state.replica.node.id().to_string();
+                    let revision = self.state.replica.registry.revision().0;
                     self.opening = Some(ServiceEvent::Resumed { node, revision });
                 }
             }

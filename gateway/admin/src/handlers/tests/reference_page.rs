@@ -3,7 +3,8 @@
 use serde_json::Value;
 
 pub(super) fn render(document: &Value) -> String {
-    let (mut index, mut sections) = (Vec::new(), String::new());
+    let mut index = Vec::new();
+    let mut sections = String::new();
     for (path, methods) in entries(&document["paths"]) {
         for (method, operation) in entries(methods) {
             let title = format!("`{} {path}`", method.to_uppercase());

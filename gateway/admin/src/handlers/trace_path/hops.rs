@@ -24,7 +24,8 @@ pub(super) async fn trace(
     offer: &Offer,
     mut call: AskCall,
 ) -> ClusterPath {
-    let (cluster, reported) = (&offer.cluster, state.telemetry.status(caller.workload));
+    let cluster = &offer.cluster;
+    let reported = state.telemetry.status(caller.workload);
     let status = reported.as_ref().map(|reported| &reported.status);
     let serves = |path: &&PeerPathStatus| {
         path.cluster == cluster.id && offer.endpoints.iter().any(|e| e.instance == path.endpoint)
@@ -102,7 +103,8 @@ fn local_gateway(
     siblings: &SiblingGateways,
     caller: Option<&SidecarStatus>,
 ) -> PathHop {
-    let (node, cluster) = (replica.node.id(), replica.node.cluster());
+    let node = replica.node.id();
+    let cluster = replica.node.cluster();
     PathHop {
         kind: "gateway".into(),
         name: siblings.gateway_name(node).map_or_else(|| node.to_string(), |name| name.to_string()),
@@ -121,12 +123,14 @@ fn linked_gateway(
     cluster: &ClusterFacts,
     link: &Result<LinkConnection, LinkQueryError>,
 ) -> PathHop {
-    let (catalog, link) = (state.replica.catalog(), link.as_ref().ok());
+    let catalog = state.replica.catalog();
+    let link = link.as_ref().ok();
     let condition = catalog.link_by_id(cluster.id).map(|link| links::link_state(state, link).0);
     let paths = state.forwarder.paths();
     let alive = paths.iter().filter(|p| p.cluster == Some(cluster.id) && p.ports_alive > 0);
     let path = alive.max_by_key(|path| link.is_some_and(|link| link.node == path.node));
-    let (connection, via) = (link.map(|link| &link.connection), links::via(state, cluster.id));
+    let connection = link.map(|link| &link.connection);
+    let via = links::via(state, cluster.id);
     let through = if via.is_empty() { String::new() } else { format!(", via {}", via.join(", ")) };
     let node = link.map(|link| link.node).or(path.map(|path| path.node));
     let relayed_rtt = || u32::try_from(connection?.rtt().as_micros()).ok();
@@ -150,7 +154,8 @@ fn linked_gateway(
 
 /// The server's sidecar. Without an answer from its cluster, only the imported health is known.
 fn server(offer: &Offer, trace: &Result<CallTrace, String>) -> PathHop {
-    let (kind, cluster) = ("server".into(), offer.cluster.name.to_string());
+    let kind = "server".into();
+    let cluster = offer.cluster.name.to_string();
     let mut hop = PathHop { kind, cluster, name: "unknown".into(), ..PathHop::default() };
     let trace = match trace {
         Ok(trace) => trace,

@@ -59,7 +59,8 @@ fn founder() -> Catalog {
         gateway: gateway(),
     };
     apply(&mut catalog, init);
-    let (name, labels) = ("fleet".parse().unwrap(), ClusterLabels::default());
+    let name = "fleet".parse().unwrap();
+    let labels = ClusterLabels::default();
     let body = StatementBody::Found { name, cluster: cluster(1), labels };
     let federation = StatementId::default();
     let founding = signed(Statement { federation, signer: id(1), nonce: 0, at: 1, body });

@@ -163,7 +163,8 @@ fn a_transit_link_is_ok_while_it_is_up() {
 
 #[test]
 fn one_way_loss_names_its_direction() {
-    let (ours, theirs) = (gateway(1, 7), gateway(2, 1));
+    let ours = gateway(1, 7);
+    let theirs = gateway(2, 1);
     let lost = PairConnectivity::OneWay { from: theirs, to: ours };
     let all = [lost];
     let check = check_with_pairs([0, 0], &all, |_| {});

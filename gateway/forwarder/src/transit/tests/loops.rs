@@ -17,7 +17,10 @@ fn circle(next: &[u32]) -> Vec<ForwardingTables> {
 
 /// Counts how often a packet from cluster 8 is relayed after it arrives at cluster 1.
 fn relayed(clusters: &[ForwardingTables]) -> usize {
-    let (mut at, mut from, mut hops, mut count) = (1, cluster(8), MAX_HOPS, 0);
+    let mut at = 1;
+    let mut from = cluster(8);
+    let mut hops = MAX_HOPS;
+    let mut count = 0;
     loop {
         let envelope = Envelope { scope: EnvelopeScope::Transit, hops, origin: cluster(8) };
         let class = Some(SourceClass::Link(from, NodeId(u64::from(from.get()) * 10)));

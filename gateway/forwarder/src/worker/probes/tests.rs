@@ -24,7 +24,8 @@ async fn an_active_sidecar_learns_of_a_failover_without_another_probe() {
     let loopback = SocketAddr::from(([127, 0, 0, 1], 0));
     let config =
         ForwarderConfig { listen: vec![loopback], threads: 1, limits: SourceLimits::default() };
-    let (tasks, cluster) = (Tasks::new(), ClusterId::new(7).unwrap());
+    let tasks = Tasks::new();
+    let cluster = ClusterId::new(7).unwrap();
     let bound = BoundForwarder::bind(&config).unwrap();
     let socket = UdpSocket::bind(loopback).await.unwrap();
     socket.connect(bound.local_addrs()[0]).await.unwrap();
@@ -68,7 +69,8 @@ async fn an_active_sidecar_learns_of_a_failover_without_another_probe() {
 async fn a_tunnel_is_used_although_it_ends_at_another_gateway_than_the_dialed_one() {
     let listen = vec![SocketAddr::from(([127, 0, 0, 1], 0))];
     let config = ForwarderConfig { listen, threads: 1, limits: SourceLimits::default() };
-    let (tasks, [here, there]) = (Tasks::new(), [1, 2].map(|id| ClusterId::new(id).unwrap()));
+    let tasks = Tasks::new();
+    let [here, there] = [1, 2].map(|id| ClusterId::new(id).unwrap());
     let start = |cluster, node, peer, gateways| {
         let bound = BoundForwarder::bind(&config).unwrap();
         let forwarder = bound.start(cluster, NodeId(node), [7; 32], &tasks).unwrap();

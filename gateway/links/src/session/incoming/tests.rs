@@ -155,7 +155,8 @@ async fn a_flood_is_throttled_and_unknown_frames_are_counted() {
     let id = causeway_model::SpiffeId::gateway(&phx.peer.cluster.trust_domain, phx.peer.node);
     let client = iad.connect(alpn::LINK, &phx.ca, &id).await;
     let (send, receive) = client.connection.open_bi().await.unwrap();
-    let (mut writer, mut reader) = (FrameWriter::new(send), FrameReader::new(receive));
+    let mut writer = FrameWriter::new(send);
+    let mut reader = FrameReader::new(receive);
     let hello = LinkHello {
         version: VersionInfo::current(),
         cluster: phx.peer.cluster.clone(),
@@ -237,7 +238,8 @@ async fn a_connection_sends_and_receives_heartbeats() {
     let id = causeway_model::SpiffeId::gateway(&phx.peer.cluster.trust_domain, phx.peer.node);
     let client = iad.connect(alpn::LINK, &phx.ca, &id).await;
     let (send, receive) = client.connection.open_bi().await.unwrap();
-    let (mut writer, mut reader) = (FrameWriter::new(send), FrameReader::new(receive));
+    let mut writer = FrameWriter::new(send);
+    let mut reader = FrameReader::new(receive);
     let hello = LinkHello {
         version: VersionInfo::current(),
         cluster: phx.peer.cluster.clone(),
@@ -252,7 +254,8 @@ async fn a_connection_sends_and_receives_heartbeats() {
         let LinkMessage::Heartbeat(heartbeat) = message else { continue };
         assert_eq!((heartbeat.seq, heartbeat.received), (heard + 1, heard));
         heard = heartbeat.seq;
-        let (seq, received) = (heartbeat.seq, heartbeat.seq);
+        let seq = heartbeat.seq;
+        let received = heartbeat.seq;
         let echo = Heartbeat {
             seq,
             unix_ms: 1,

@@ -19,7 +19,8 @@ impl<'a> AzureResource<'a> {
         let mut after = |word: &str| {
             parts.next().filter(|part| part.eq_ignore_ascii_case(word)).and_then(|_| parts.next())
         };
-        let (subscription, group) = (after("subscriptions")?, after("resourcegroups")?);
+        let subscription = after("subscriptions")?;
+        let group = after("resourcegroups")?;
         let provider = after("providers")?;
         let kind = format!("{provider}/{}", parts.next()?).to_ascii_lowercase();
         Some(Self { subscription, group, kind, name: parts.next()? })

@@ -21,8 +21,8 @@ pub(super) fn identify(token: &VerifiedJwt) -> Result<CloudInstance, (&'static s
     let issued_at = claims.get("iat").and_then(Value::as_u64);
     let issued_at =
         issued_at.ok_or_else(|| ("no-instance", "the token has no claim iat".to_owned()))?;
-    let (project, zone) =
-        (claim("/google/compute_engine/project_id")?, claim("/google/compute_engine/zone")?);
+    let project = claim("/google/compute_engine/project_id")?;
+    let zone = claim("/google/compute_engine/zone")?;
     let name = claim("/google/compute_engine/instance_name")?;
     let id = format!("{project}/{zone}/{name}");
     let terms = vec![

@@ -108,7 +108,8 @@ fn an_oci_instance_joins_with_its_certificate_and_key() {
             web.iter().filter(|known| !known.starts_with(unit)).cloned().collect();
         shown(&units, NOW)
     };
-    let (one, other) = (ca.instance(&web, at(NOW)), ca.instance(&web, at(NOW)));
+    let one = ca.instance(&web, at(NOW));
+    let other = ca.instance(&web, at(NOW));
     let good = signed(&one, &one.key, b"challenge");
     let mut changed: SignedEvidence = good.parse().unwrap();
     let mut der = parse_certificates(changed.text.as_bytes()).unwrap();
@@ -503,7 +504,8 @@ fn an_azure_vm_joins_with_its_managed_identity_token() {
 
 #[test]
 fn the_attestor_that_got_furthest_reports_the_error() {
-    let (one, two) = (Oci::new(), Oci::new());
+    let one = Oci::new();
+    let two = Oci::new();
     let attestors = [attestor("a", &oci_spec(&one)), attestor("b", &oci_spec(&two))];
     let late = two.instance(&units("t1", "c1", "i1"), at(NOW - 25 * HOUR));
     let (reason, message) =

@@ -115,7 +115,8 @@ fn each_refusal_names_its_cause_and_a_remedy() {
 
 #[test]
 fn clusters_with_one_issuer_name_are_distinguished_by_their_keys() {
-    let (one, two) = (Kubernetes::new("one"), Kubernetes::new("two"));
+    let one = Kubernetes::new("one");
+    let two = Kubernetes::new("two");
     let other = Kubernetes::new("three");
     let all = [
         attestor("a", ISSUER, &one),
@@ -138,8 +139,9 @@ fn clusters_with_one_issuer_name_are_distinguished_by_their_keys() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rotated_platform_keys_are_fetched() {
     let gateway = Fixture::start().await;
-    let (one, two, login) =
-        (Kubernetes::new("one"), Kubernetes::new("two"), Login::start(&[]).await);
+    let one = Kubernetes::new("one");
+    let two = Kubernetes::new("two");
+    let login = Login::start(&[]).await;
     login.say("200 OK", &one.jwks().to_string());
     let spec = json!({ "kubernetes": { "issuer": ISSUER, "jwksUri": login.uri() } });
     let attestor = serde_json::from_value::<Attestor>(spec).unwrap().into();

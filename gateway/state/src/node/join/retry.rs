@@ -97,7 +97,8 @@ async fn try_each<T>(
     gateways: &[HostPort],
     attempt: &mut impl AsyncFnMut(SocketAddr) -> Result<T, JoinAttemptError>,
 ) -> Result<T, JoinAttemptError> {
-    let (mut causes, mut reached) = (Vec::new(), false);
+    let mut causes = Vec::new();
+    let mut reached = false;
     for host in gateways {
         let addrs = match resolve_gateway(host).await {
             Ok(addrs) => addrs,
@@ -181,7 +182,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_refusal_or_no_reachable_gateway_ends_the_join() {
         let started = Instant::now();
-        let (gateways, mut asked) = (gateways(&[1, 2]), 0);
+        let gateways = gateways(&[1, 2]);
+        let mut asked = 0;
         let used_up = retry_gateways::<()>(&gateways, async |_| {
             asked += 1;
             Err(refused("token-used-up"))

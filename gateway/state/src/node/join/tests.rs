@@ -75,7 +75,8 @@ fn joined(key: &KeyPair) -> GatewayJoined {
 #[tokio::test]
 async fn the_join_key_is_saved_first_and_reused_until_a_join_succeeds() {
     let dir = tempfile::tempdir().unwrap();
-    let (data, kept) = (dir.path().join("data"), dir.path().join("data/join-key.der"));
+    let data = dir.path().join("data");
+    let kept = dir.path().join("data/join-key.der");
     let config = config(&data);
     let mut keys = Vec::new();
     for _start in 0..2 {

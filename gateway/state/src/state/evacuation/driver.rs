@@ -20,14 +20,16 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Keeps one task running for each current evacuation, until shutdown.
 pub(crate) async fn run(state: GatewayState) {
-    let (mut watch, stop) = (state.replica.registry.watch(), state.tasks.token());
+    let mut watch = state.replica.registry.watch();
+    let stop = state.tasks.token();
     let mut running = BTreeMap::new();
     loop {
         let catalog = watch.borrow_and_update().clone();
         let mut before = std::mem::take(&mut running);
         for record in catalog.evacuations().filter(|record| !record.is_over()) {
             let guard = before.remove(&record.generation).unwrap_or_else(|| {
-                let (end, work) = (stop.child_token(), drive(state.clone(), record.clone()));
+                let end = stop.child_token();
+                let work = drive(state.clone(), record.clone());
                 let guard = end.clone().drop_guard();
                 state.tasks.spawn("evacuation", async move {
                     end.run_until_cancelled(Box::pin(work)).await;
@@ -56,7 +58,8 @@ fn actor(replica: &ClusterReplica) -> String {
 }
 
 async fn ramp(replica: &ClusterReplica, record: &EvacuationRecord) {
-    let (settings, generation) = (&record.settings, record.generation);
+    let settings = &record.settings;
+    let generation = record.generation;
     let mut steps =
         interval(Duration::from_secs(settings.ramp_seconds.max(1).into()) / u32::from(STEPS));
     steps.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -77,7 +80,8 @@ async fn ramp(replica: &ClusterReplica, record: &EvacuationRecord) {
 
 /// Undoes the evacuation when it expires or errors rise.
 async fn supervise(state: &GatewayState, record: &EvacuationRecord) {
-    let (replica, settings) = (&state.replica, &record.settings);
+    let replica = &state.replica;
+    let settings = &record.settings;
     let own = replica.node.cluster().id;
     let limit = settings.max_error_increase;
     let mut check = limit.map(|limit| RollbackCheck::new(own, &settings.baseline, limit));

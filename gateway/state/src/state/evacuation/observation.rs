@@ -80,7 +80,8 @@ pub async fn observe_fleet(
     scope: &EvacuationScope,
     seconds: u32,
 ) -> FleetObservation {
-    let (catalog, own) = (state.replica.catalog(), state.replica.node.cluster());
+    let catalog = state.replica.catalog();
+    let own = state.replica.node.cluster();
     let leaves_asker = scope.cluster == own.name;
     let zone = if leaves_asker { scope.zone.clone() } else { None };
     let question = AskEvacuationReport { leaves_asker, zone, seconds };
@@ -185,7 +186,8 @@ async fn observe(
     scope: Option<&EvacuationScope>,
     seconds: u32,
 ) -> BTreeMap<ServiceName, ObservedService> {
-    let (own, telemetry) = (state.replica.node.cluster().id, state.telemetry.clone());
+    let own = state.replica.node.cluster().id;
+    let telemetry = state.telemetry.clone();
     let sums = threads.run(move || telemetry.edges(seconds)).await;
     let names: BTreeSet<_> = sums.edges.iter().map(|(key, ..)| key.service.clone()).collect();
     let names: Vec<ServiceName> = names.into_iter().collect();

@@ -94,11 +94,14 @@ fn locate(
     merged: &MergedOffers,
 ) -> ServicePlacement {
     let mut place = ServicePlacement::default();
-    let (mut has_others, mut has_healthy, mut ports) = (false, false, BTreeSet::new());
+    let mut has_others = false;
+    let mut has_healthy = false;
+    let mut ports = BTreeSet::new();
     // Callers prefer an evacuated cluster to an evacuated zone.
     let tolerated = u8::from(scope.zone.is_some());
     for offer in &merged.view.offers {
-        let (is_evacuated, before) = (offer.cluster.name == scope.cluster, place.replacements);
+        let is_evacuated = offer.cluster.name == scope.cluster;
+        let before = place.replacements;
         for group in endpoint_groups(sources, &merged.view.name, offer) {
             if is_evacuated && scope.zone.as_ref().is_none_or(|zone| *zone == group.zone) {
                 place.inside = place.inside.saturating_add(group.total);

@@ -46,7 +46,8 @@ pub fn error_baseline(windows: &[FleetObservation]) -> ErrorBaseline {
     for (name, (highest, callers)) in rates.into_iter().filter(|(_, (highest, _))| *highest > 0) {
         let mut callers: Vec<_> = callers.into_iter().collect();
         let dropped = keep_highest(&mut callers, ErrorBaseline::MAX_CALLERS, |(_, rate)| *rate);
-        let (highest, callers) = (highest.max(dropped), callers.try_into().unwrap_or_default());
+        let highest = highest.max(dropped);
+        let callers = callers.try_into().unwrap_or_default();
         services.push(ServiceBaseline { service: name.clone(), highest, callers });
     }
     ErrorBaseline {
@@ -73,7 +74,8 @@ fn plausible_rate(outcomes: CallOutcomes) -> u16 {
 
 /// Whether the failures outside the evacuated place exceed `per_mille` by the share `increase`.
 fn has_risen(outcomes: CallOutcomes, per_mille: u16, increase: f64) -> bool {
-    let (calls, rate) = (outcomes.calls as f64, f64::from(per_mille.min(1000)) / 1000.0);
+    let calls = outcomes.calls as f64;
+    let rate = f64::from(per_mille.min(1000)) / 1000.0;
     let chance = DEVIATIONS * (calls * rate * (1.0 - rate)).sqrt();
     outcomes.failed_elsewhere >= MIN_FAILURES
         && outcomes.failed_elsewhere as f64 > calls * (rate + increase) + chance
@@ -120,7 +122,8 @@ impl<'a> RollbackCheck<'a> {
                     return Some((cluster, format!("{name} lost all its other endpoints")));
                 }
                 if let Some(risen) = self.risen_errors(name, cluster, outcomes, percent) {
-                    let (failed, calls) = (risen.failed_elsewhere, risen.calls);
+                    let failed = risen.failed_elsewhere;
+                    let calls = risen.calls;
                     return Some((cluster, format!("{failed} of {calls} calls to {name} failed")));
                 }
                 if cluster == self.own && self.has_fallen_back(name, outcomes, percent, observed) {
@@ -204,8 +207,8 @@ mod tests {
     #[test]
     fn steady_errors_are_tolerated_and_a_failing_destination_is_not() {
         for seed in (0..300).map(|run| run * 101) {
-            let (rate, percent) =
-                (4 + seed % 40, [0, 1, 5, 20][usize::try_from(seed % 4).unwrap()]);
+            let rate = 4 + seed % 40;
+            let percent = [0, 1, 5, 20][usize::try_from(seed % 4).unwrap()];
             let window = |seconds| seen(1, sample(seed, rate * u64::from(seconds), percent));
             let baseline = error_baseline(&BASELINE_WINDOWS.map(window));
             let mut check = RollbackCheck::new(cluster(1), &baseline, 5);
@@ -223,7 +226,8 @@ mod tests {
 
     #[test]
     fn failures_in_the_evacuated_place_do_not_count() {
-        let (baseline, mut outcomes) = (ErrorBaseline::default(), sample(0, 100, 100));
+        let baseline = ErrorBaseline::default();
+        let mut outcomes = sample(0, 100, 100);
         outcomes.callers.failed_elsewhere = 0;
         let mut check = RollbackCheck::new(cluster(1), &baseline, 5);
         assert_eq!(check.judge(Instant::now(), 50, &seen(1, outcomes)), None);
@@ -250,7 +254,8 @@ mod tests {
     #[test]
     fn only_the_lasting_loss_of_a_copy_counts() {
         use OtherCopy::{Available, Evacuated, Missing, Unhealthy};
-        let (baseline, mut now) = (ErrorBaseline::default(), Instant::now());
+        let baseline = ErrorBaseline::default();
+        let mut now = Instant::now();
         let mut check = RollbackCheck::new(cluster(1), &baseline, 5);
         let states =
             [Missing, Missing, Missing, Available, Unhealthy, Evacuated, Unhealthy, Missing];

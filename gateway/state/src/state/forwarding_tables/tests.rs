@@ -61,7 +61,8 @@ enum Step {
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let (at, workload) = (|| 0usize..3, || 0u64..8);
+    let at = || 0usize..3;
+    let workload = || 0u64..8;
     prop_oneof![
         6 => (at(), workload(), 0u8..3, any::<bool>())
             .prop_map(
@@ -161,7 +162,8 @@ proptest! {
     fn incremental_tables_equal_rebuilt_ones(
         steps in prop::collection::vec(step(), 1..60)
     ) {
-        let (mut cluster, mut epoch) = (Cluster::new(), 1);
+        let mut cluster = Cluster::new();
+        let mut epoch = 1;
         let mut inputs = anew(&cluster.cores[0], keys(epoch));
         for step in steps.into_iter().chain([Step::Pause { millis: 8000, silent: false }]) {
             cluster.take(&step);

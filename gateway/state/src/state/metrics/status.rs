@@ -83,11 +83,13 @@ fn identity(state: &GatewayState, gauges: &mut GaugeSet) {
 }
 
 fn registry(state: &GatewayState, gauges: &mut GaugeSet) {
-    let (status, now) = (state.replica.registry.status(), Instant::now());
+    let status = state.replica.registry.status();
+    let now = Instant::now();
     let statuses = state.siblings.read();
     let responds =
         |node: &&NodeId| **node == status.node || statuses.dead_for(now, **node).is_none();
-    let (voters, alive) = (status.voters.len(), status.voters.iter().filter(responds).count());
+    let voters = status.voters.len();
+    let alive = status.voters.iter().filter(responds).count();
     drop(statuses);
     let lag = state.siblings.lag(now, status.applied);
     let has_quorum = alive * 2 > voters;
@@ -118,7 +120,8 @@ fn disk(state: &GatewayState, gauges: &mut GaugeSet) {
 }
 
 fn certificates(state: &GatewayState, gauges: &mut GaugeSet) {
-    let (catalog, svid) = (state.replica.catalog(), state.replica.node.svid().current());
+    let catalog = state.replica.catalog();
+    let svid = state.replica.node.svid().current();
     let mut expires = |certificate: &str, cluster: ClusterId, time: Option<SystemTime>| {
         let Some(time) = time else { return };
         let labels = vec![
@@ -168,7 +171,8 @@ fn paths(state: &GatewayState, gauges: &mut GaugeSet) {
 
 fn link_pairs(state: &GatewayState, gauges: &mut GaugeSet) {
     for ((cluster, node), connection) in state.metrics.links.by_gateway() {
-        let (labels, path) = (gateway_labels(state, cluster, node), connection.stats().path);
+        let labels = gateway_labels(state, cluster, node);
+        let path = connection.stats().path;
         let help = "Maximum UDP payload on the control connection to a linked gateway";
         gauges.set_for(&labels, "link_pair_mtu_bytes", help, path.current_mtu.into());
         let help = "Congestion window of the control connection to a linked gateway";

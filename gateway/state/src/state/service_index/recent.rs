@@ -44,7 +44,8 @@ mod tests {
 
     #[test]
     fn a_change_is_remembered_for_a_day() {
-        let (mut recent, start) = (RecentChanges::default(), Instant::now());
+        let mut recent = RecentChanges::default();
+        let start = Instant::now();
         let [first, second]: [ServiceName; 2] = ["a.b", "c.d"].map(|name| name.parse().unwrap());
         recent.record(start, &first);
         assert!(

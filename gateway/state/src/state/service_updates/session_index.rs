@@ -326,7 +326,8 @@ mod tests {
 
     #[test]
     fn a_slow_session_skips_repeated_changes_and_resyncs_after_too_many() {
-        let (index, name) = (SessionIndex::default(), "pay.shop".parse::<ServiceName>().unwrap());
+        let index = SessionIndex::default();
+        let name = "pay.shop".parse::<ServiceName>().unwrap();
         let mut feed = index.subscribe();
         feed.follow(ChangeTopic::UsedService, [&name]);
         feed.follow(ChangeTopic::LocalInstance, [WorkloadId(1)]);
@@ -343,8 +344,10 @@ mod tests {
 
     #[test]
     fn only_a_change_of_the_summary_reaches_every_instance() {
-        let (index, ip) = (SessionIndex::default(), IpAddr::from([192, 0, 2, 1]));
-        let (mut concerned, other) = (index.subscribe(), index.subscribe());
+        let index = SessionIndex::default();
+        let ip = IpAddr::from([192, 0, 2, 1]);
+        let mut concerned = index.subscribe();
+        let other = index.subscribe();
         concerned.follow(ChangeTopic::Address, [ip]);
         concerned.follow(ChangeTopic::Inventory, [()]);
         let publish = |change| index.publish(&StateChange::Inventory(Some(Arc::new(change))));

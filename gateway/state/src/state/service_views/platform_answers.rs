@@ -36,13 +36,16 @@ impl PlatformView<'_> {
         identity: &SpiffeId,
         read: impl FnOnce(&PlatformView<'_>) -> T,
     ) -> Option<T> {
-        let (workloads, table) = (views.workloads.read(), views.platform.read());
+        let workloads = views.workloads.read();
+        let table = views.platform.read();
         let platform = table.platform.as_ref()?;
         let inventory = &platform.inventory;
         let own = inventory.instance(instance).filter(|own| own.identity == *identity);
         let own = own.map(|instance| NetworkAccess { inventory, instance });
-        let (replica, catalog) = (&*views.replica, views.replica.catalog());
-        let (presence, assignments) = (&workloads.presence, &table.assignments);
+        let replica = &*views.replica;
+        let catalog = views.replica.catalog();
+        let presence = &workloads.presence;
+        let assignments = &table.assignments;
         Some(read(&PlatformView { replica, presence, assignments, platform, catalog, own }))
     }
 

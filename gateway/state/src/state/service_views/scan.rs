@@ -19,12 +19,16 @@ impl ServiceViews {
         select: &dyn Fn(&ServiceName) -> bool,
         visit: &mut dyn FnMut(MergedOffers),
     ) -> bool {
-        let (catalog, by) = (self.replica.catalog(), self.operator_requester());
-        let (keys, own) = (self.replica.cid_keys(&catalog), self.replica.node.cluster());
+        let catalog = self.replica.catalog();
+        let by = self.operator_requester();
+        let keys = self.replica.cid_keys(&catalog);
+        let own = self.replica.node.cluster();
         let names = self.exporters(&catalog, limit.saturating_add(1), select);
         let mut rest = names.iter().take(limit).peekable();
         while rest.peek().is_some() {
-            let (workloads, peers, mut offers) = (self.workloads.read(), self.links.read(), 0);
+            let workloads = self.workloads.read();
+            let peers = self.links.read();
+            let mut offers = 0;
             while let Some((name, links)) = rest.next_if(|_| offers < BATCH_SIZE) {
                 let local = self.local_offer(&catalog, &workloads.presence, &keys, name, by, None);
                 let remote =

@@ -41,7 +41,8 @@ fn the_subset_has_the_highest_scores_in_order() {
 
 #[test]
 fn a_new_endpoint_changes_one_slot() {
-    let (mut all, seed) = (some(0, 40, 0, Health::Healthy), 7);
+    let mut all = some(0, 40, 0, Health::Healthy);
+    let seed = 7;
     let before: BTreeSet<u64> = subset(all.clone(), seed, MOST).into_iter().collect();
     all.extend(some(40, 1, 0, Health::Healthy));
     let after: BTreeSet<u64> = subset(all, seed, MOST).into_iter().collect();

@@ -30,7 +30,8 @@ pub fn export_stats(
     asker: &ClusterFacts,
     seconds: u32,
 ) -> Vec<ExportStats> {
-    let (sums, catalog) = (telemetry.edges(seconds), telemetry.replica.catalog());
+    let sums = telemetry.edges(seconds);
+    let catalog = telemetry.replica.catalog();
     let mut totals: BTreeMap<&ServiceName, TrafficCounts> = BTreeMap::new();
     for (key, _, counts) in &sums.edges {
         if key.cluster == Some(telemetry.replica.node.cluster().id)
@@ -49,7 +50,9 @@ fn paginate(seconds: u32, mut services: Vec<(ServiceName, TrafficCounts)>) -> Ve
         (is_healthy, Reverse(all.requests.saturating_add(all.connections)))
     });
     let empty = || ExportStats { seconds, services: Vec::new() };
-    let (mut pages, mut page, mut bytes) = (Vec::new(), empty(), 0);
+    let mut pages = Vec::new();
+    let mut page = empty();
+    let mut bytes = 0;
     for mut service in services {
         service.1.failures.iter_mut().for_each(|failure| failure.example.clear());
         let size = causeway_wire::codec::to_vec(&service).map_or(0, |encoded| encoded.len());
@@ -104,14 +107,16 @@ fn decide(
     call: &AskCall,
 ) -> Result<(InboundDecision, String), RequestError> {
     let policy = inbound_policy(replica.node.cluster(), &replica.catalog(), &call.service);
-    let (caller, port) = (Caller::new(call.caller.clone()), call.port);
+    let caller = Caller::new(call.caller.clone());
+    let port = call.port;
     let Some((method, path)) = &call.request else {
         return Ok(explain_access(&policy, &caller, &call.service, &Operation::Opaque { port }));
     };
     let (Ok(method), Ok(uri)) = (method.parse::<Method>(), path.parse::<Uri>()) else {
         return Err(RequestError::new("invalid", "the method or path is not valid HTTP"));
     };
-    let (headers, claims) = (HeaderMap::new(), Claims::new());
+    let headers = HeaderMap::new();
+    let claims = Claims::new();
     let request = AccessRequest::new(&method, &uri, &headers, &claims);
     Ok(explain_access(&policy, &caller, &call.service, &Operation::Request { port, request }))
 }
@@ -150,7 +155,8 @@ mod tests {
     fn the_asker_gets_failing_services_first_and_knows_if_any_are_missing() {
         for count in [0, 1, 4_095, 4_096, 10_000, 16_384, 16_385] {
             let service = |n| {
-                let (requests, failed_requests) = (n + 1, u64::from(n == 0));
+                let requests = n + 1;
+                let failed_requests = u64::from(n == 0);
                 let counts = TrafficCounts { requests, failed_requests, ..Default::default() };
                 (format!("s{n}.shop").parse().unwrap(), counts)
             };

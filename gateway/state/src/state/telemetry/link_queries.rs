@@ -136,7 +136,8 @@ impl LinkQueries {
         seconds: u32,
         patience: Duration,
     ) -> BTreeMap<ClusterId, StatsAnswer> {
-        let (reachable, mut requests) = (self.forwarder.reachability(), Vec::new());
+        let reachable = self.forwarder.reachability();
+        let mut requests = Vec::new();
         for cluster in clusters {
             let link = self.best_connection(cluster, &reachable);
             requests.push((cluster, link.map(|link| self.request_stats(link, seconds))));
@@ -154,7 +155,9 @@ impl LinkQueries {
 
     /// Asks unless that was done recently, and returns when it was.
     fn request_stats(&self, link: LinkConnection, seconds: u32) -> (Instant, StatsReceiver) {
-        let (mut all, key, now) = (self.stats.lock(), (link.cluster, seconds), Instant::now());
+        let mut all = self.stats.lock();
+        let key = (link.cluster, seconds);
+        let now = Instant::now();
         if all.len() >= MAX_CACHED && !all.contains_key(&key) {
             all.pop_first();
         }

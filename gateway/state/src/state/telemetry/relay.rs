@@ -67,7 +67,9 @@ impl RelayQueue {
     }
 
     fn next_batch(&self) -> Option<RelayedReports> {
-        let (mut waiting, mut reports, mut bytes) = (self.waiting.lock(), Vec::new(), 0);
+        let mut waiting = self.waiting.lock();
+        let mut reports = Vec::new();
+        let mut bytes = 0;
         while reports.len() < MAX_RELAYED
             && let Some(next) =
                 waiting.reports.pop_front_if(|next| bytes + next.len() <= MAX_BATCH_BYTES)

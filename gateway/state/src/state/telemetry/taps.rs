@@ -36,7 +36,8 @@ mod tests {
 
     #[test]
     fn taps_are_renewed_before_their_lease_ends_and_limited_in_number() {
-        let (mut taps, start) = (ActiveTaps::default(), Instant::now());
+        let mut taps = ActiveTaps::default();
+        let start = Instant::now();
         let filter = |n: usize| TapFilter { min_duration_us: n as u64, ..TapFilter::default() };
         (0..MAX_TAPS).for_each(|n| assert_eq!(taps.renew(start, &filter(n)), Ok(true)));
         assert_eq!(taps.renew(start, &filter(0)), Ok(false));

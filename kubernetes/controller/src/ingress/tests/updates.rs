@@ -11,8 +11,10 @@ const KINDS: [&str; 7] =
 
 /// One of two objects of `kind`, in one of four variants.
 fn object(kind: &str, which: usize, variant: usize) -> Value {
-    let (name, choice) = (["a", "b"][which], ["a", "b"][variant % 2]);
-    let (mut namespace, mut labels) = ("shop", json!({}));
+    let name = ["a", "b"][which];
+    let choice = ["a", "b"][variant % 2];
+    let mut namespace = "shop";
+    let mut labels = json!({});
     let spec = match kind {
         "HTTPRoute" => json!({
             "parentRefs": [{ "group": GATEWAY_API, "kind": "Gateway", "name": choice }],
@@ -52,7 +54,8 @@ proptest! {
     fn updates_lead_to_the_plan_of_a_new_controller(
         steps in prop::collection::vec((0..KINDS.len(), 0..2usize, 0..4usize, 0..8u8), 1..60),
     ) {
-        let (mut world, mut sent) = (GatewayWorld::new(), None);
+        let mut world = GatewayWorld::new();
+        let mut sent = None;
         let mut stored = BTreeMap::<String, IngressEntries>::new();
         for (kind, which, variant, action) in steps {
             let object = serde_json::from_value(object(KINDS[kind], which, variant)).unwrap();

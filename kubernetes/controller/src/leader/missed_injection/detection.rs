@@ -25,7 +25,8 @@ pub(super) struct InjectionMetadata {
 
 impl From<ObjectMeta> for InjectionMetadata {
     fn from(metadata: ObjectMeta) -> Self {
-        let (owner, field) = (owner_of(&metadata).cloned(), format!("f:{INJECT}"));
+        let owner = owner_of(&metadata).cloned();
+        let field = format!("f:{INJECT}");
         let written = metadata.managed_fields.into_iter().flatten().filter_map(|entry| {
             entry.fields_v1?.0["f:metadata"]["f:labels"].get(&field)?;
             Some(entry.time?.0)

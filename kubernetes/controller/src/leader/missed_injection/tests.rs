@@ -86,7 +86,8 @@ fn running_pods_are_replaced_one_at_a_time() {
 #[test]
 fn evictions_stop_if_replacements_get_no_sidecar() {
     let evictions = |is_webhook_broken: bool| {
-        let (mut progress, start) = (RepairProgress::default(), Instant::now());
+        let mut progress = RepairProgress::default();
+        let start = Instant::now();
         let mut missed: BTreeSet<String> = (0..10).map(|n| format!("old-{n}")).collect();
         let mut times = Vec::new();
         for second in 0..10_000 {
@@ -105,7 +106,8 @@ fn evictions_stop_if_replacements_get_no_sidecar() {
 
 #[test]
 fn evictions_stop_until_the_last_pod_is_replaced() {
-    let (mut progress, pods) = (RepairProgress::default(), vec![Pod::default(); 3]);
+    let mut progress = RepairProgress::default();
+    let pods = vec![Pod::default(); 3];
     progress.replicas = live_count(&pods);
     assert!(!progress.is_replaced(&pods[1..]));
     assert!(progress.is_replaced(&pods));

@@ -19,7 +19,8 @@ fn resolver<'a>(kind: &str, grants: &'a ReferenceGrants) -> RouteResolver<'a> {
 
 /// Returns the validated `spec` sent to the registry, and the unresolved references.
 fn translated(resolver: &RouteResolver<'_>, given: &Value) -> (Value, UnresolvedRefs) {
-    let (route, source) = (resolver.resolve(given).unwrap(), resolver.source);
+    let route = resolver.resolve(given).unwrap();
+    let source = resolver.source;
     let object = object(source.kind, Some("shop"), "a", &route.spec);
     let spec = spec(source, &object, "mesh").unwrap().unwrap();
     let document = document(&document_id(source, &object), &spec);

@@ -76,7 +76,8 @@ pub(crate) struct Login {
 impl Login {
     pub(crate) async fn start(signers: &[&Signer]) -> Self {
         let ca = ClusterCa::create(&"login.example".parse().unwrap(), SystemTime::now()).unwrap();
-        let (key, hour) = (KeyPair::generate().unwrap(), Duration::from_secs(3600));
+        let key = KeyPair::generate().unwrap();
+        let hour = Duration::from_secs(3600);
         let names = ["localhost".to_owned()];
         let chain = ca.sign_web(&key.csr().unwrap(), &names, SystemTime::now(), hour).unwrap();
         let tls = TlsAcceptor::from(web_server_config(chain, &key).unwrap());
@@ -87,11 +88,14 @@ impl Login {
         let addr = listener.local_addr().unwrap();
         let answer: Arc<Mutex<Vec<u8>>> = Arc::default();
         let asked: Arc<Mutex<Vec<Instant>>> = Arc::default();
-        let (says, notes) = (Arc::clone(&answer), Arc::clone(&asked));
+        let says = Arc::clone(&answer);
+        let notes = Arc::clone(&asked);
         let serving = tokio::spawn(async move {
             loop {
                 let (tcp, _) = listener.accept().await.unwrap();
-                let (tls, says, notes) = (tls.clone(), Arc::clone(&says), Arc::clone(&notes));
+                let tls = tls.clone();
+                let says = Arc::clone(&says);
+                let notes = Arc::clone(&notes);
                 tokio::spawn(async move {
                     let Ok(mut tls) = tls.accept(tcp).await else { return };
                     let _ = tls.read(&mut [0; 4096]).await;

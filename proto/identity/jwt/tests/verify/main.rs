@@ -104,7 +104,8 @@ fn an_issuer_without_audiences_accepts_any() {
 
 #[test]
 fn a_token_without_a_key_id_is_checked_against_every_key() {
-    let (one, two) = (Signer::p256("one"), Signer::p256("two"));
+    let one = Signer::p256("one");
+    let two = Signer::p256("two");
     let issuer = issuer(&[&one, &two]);
     let unnamed = sign(&two, &json!({ "alg": "ES256" }), &claims());
     assert!(issuer.verify(&unnamed, NOW).is_ok());

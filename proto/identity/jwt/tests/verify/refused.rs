@@ -61,7 +61,8 @@ fn a_wrong_issuer_or_audience_is_reported() {
 
 #[test]
 fn a_token_signed_with_a_foreign_key_is_refused() {
-    let (ann, eve) = (Signer::p256("one"), Signer::p256("one"));
+    let ann = Signer::p256("one");
+    let eve = Signer::p256("one");
     let forged = token(&eve, &claims());
     let error = issuer(&[&ann]).verify(&forged, NOW).unwrap_err();
     assert_eq!(error, JwtError::BadSignature);
@@ -97,7 +98,8 @@ fn the_token_does_not_choose_the_algorithm() {
 fn a_key_signs_with_one_algorithm() {
     let all = Signer::all();
     let named = |alg| all.iter().find(|signer| signer.alg == alg).unwrap();
-    let (pss, pkcs1) = (named("PS256"), named("RS256"));
+    let pss = named("PS256");
+    let pkcs1 = named("RS256");
     let mixed = sign(pkcs1, &json!({ "alg": "PS256", "kid": "PS256" }), &claims());
     assert_eq!(issuer(&[pss]).verify(&mixed, NOW), Err(JwtError::BadSignature));
     let honest = sign(pkcs1, &json!({ "alg": "RS256", "kid": "PS256" }), &claims());
@@ -122,7 +124,8 @@ fn malformed_tokens_are_refused() {
 
 #[test]
 fn no_error_shows_the_signature() {
-    let (ann, eve) = (Signer::p256("one"), Signer::p256("one"));
+    let ann = Signer::p256("one");
+    let eve = Signer::p256("one");
     let issuer = issuer(&[&ann]);
     let good = token(&ann, &claims());
     let signature = good.rsplit('.').next().unwrap();

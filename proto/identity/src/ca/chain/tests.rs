@@ -134,8 +134,10 @@ fn svids_of_each_algorithm_carry_the_intermediates() {
 #[test]
 fn an_intermediate_can_be_revoked_by_its_key() {
     let root = root();
-    let (lost, next) = (root.sign(|_| {}), root.sign(|_| {}));
-    let (lost_ca, next_ca) = (build(&[&lost], &root).unwrap(), build(&[&next], &root).unwrap());
+    let lost = root.sign(|_| {});
+    let next = root.sign(|_| {});
+    let lost_ca = build(&[&lost], &root).unwrap();
+    let next_ca = build(&[&next], &root).unwrap();
     let svid_of_lost = svid(&lost_ca);
     let store = crate::BundleStore::new();
     store.set(lost_ca.bundle()).unwrap();
@@ -214,7 +216,9 @@ fn name_constraints_that_refuse_svids_are_found() {
     const PERMITTED: u8 = 0xa0;
     const EXCLUDED: u8 = 0xa1;
     let root = root();
-    let (uri, dns, directory) = (0x86, 0x82, 0xa4);
+    let uri = 0x86;
+    let dns = 0x82;
+    let directory = 0xa4;
     let with = |tag, kind, base: &[u8]| {
         build(
             &[&root.sign(|params| params.custom_extensions.push(constraints(tag, kind, base)))],
@@ -235,7 +239,8 @@ fn name_constraints_that_refuse_svids_are_found() {
 
 #[test]
 fn a_mismatched_chain_or_key_is_refused() {
-    let (root, other) = (root(), root_with(|_| {}));
+    let root = root();
+    let other = root_with(|_| {});
     let signer = root.sign(|_| {});
     let text = cause(build(&[&signer], &other));
     assert!(text.contains("not signed by the key of the root"), "{text}");
@@ -287,7 +292,8 @@ fn an_upcoming_expiry_is_reported() {
 fn an_operator_ca_is_loaded_from_pem() {
     let root = root();
     let signer = root.sign(|_| {});
-    let (one, two) = (certificate_pem(&signer.der), certificate_pem(&root.der));
+    let one = certificate_pem(&signer.der);
+    let two = certificate_pem(&root.der);
     let file = format!("{}{one}text between\n{two}", signer.key_pem());
     let read = OperatorCa::from_pem(&file, &file).unwrap();
     assert_eq!((&read.chain, &read.root), (&vec![signer.der.clone()], &root.der));

@@ -71,7 +71,8 @@ fn only_certificates_issued_until_the_revocation_are_refused() {
 
 #[test]
 fn an_unauthenticated_peer_does_not_learn_who_is_revoked() {
-    let (iad, posing) = (ca("iad.mesh"), ca("iad.mesh"));
+    let iad = ca("iad.mesh");
+    let posing = ca("iad.mesh");
     let subject = RevokedSubject::Identity("spiffe://iad.mesh/ns/a/sa/b".parse().unwrap());
     let store = store(revoking(&iad, subject, u64::MAX));
     assert_eq!(verdict(&store, &issue(&posing, "/ns/a/sa/b", at(REVOKED))), "bad-signature");
@@ -108,7 +109,8 @@ fn the_latest_revocation_in_a_full_list_applies() {
 
 #[test]
 fn a_connected_peer_is_reevaluated_on_every_change() {
-    let (iad, next) = (ca("iad.mesh"), ca("iad.mesh"));
+    let iad = ca("iad.mesh");
+    let next = ca("iad.mesh");
     let chain = issue(&iad, "/ns/a/sa/b", at(REVOKED));
     let store = store(iad.bundle());
     let standing = store.peer_trust(&chain).unwrap();
@@ -140,7 +142,9 @@ fn a_connected_peer_is_reevaluated_on_every_change() {
 
 #[test]
 fn during_a_rotation_each_svid_identifies_its_root() {
-    let (old, new, phx) = (ca("iad.mesh"), ca("iad.mesh"), ca("phx.mesh"));
+    let old = ca("iad.mesh");
+    let new = ca("iad.mesh");
+    let phx = ca("phx.mesh");
     let roots = vec![new.root_der().to_vec(), old.root_der().to_vec()];
     let both = TrustBundle::new(old.trust_domain().clone(), roots).unwrap();
     let store = store(both.clone());
@@ -158,7 +162,8 @@ fn during_a_rotation_each_svid_identifies_its_root() {
 
 #[test]
 fn a_peer_whose_root_was_dropped_can_still_be_revoked() {
-    let (old, new) = (ca("iad.mesh"), ca("iad.mesh"));
+    let old = ca("iad.mesh");
+    let new = ca("iad.mesh");
     let chain = issue(&old, "/ns/a/sa/b", at(REVOKED - 60));
     let bundles = store(old.bundle());
     let standing = bundles.peer_trust(&chain).unwrap();

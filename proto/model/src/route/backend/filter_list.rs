@@ -164,7 +164,8 @@ impl TryFrom<BoundedVec<FilterDoc, 0, 16>> for Filters {
     type Error = String;
 
     fn try_from(docs: BoundedVec<FilterDoc, 0, 16>) -> Result<Self, String> {
-        let (mut filters, mut errors) = (Self::default(), Vec::new());
+        let mut filters = Self::default();
+        let mut errors = Vec::new();
         for (at, doc) in docs.into_iter().enumerate() {
             match doc.kind() {
                 Err(error) => errors.push(format!("filter {at}: {error}")),

@@ -62,7 +62,9 @@ impl Simulation {
     /// Sends Poisson arrivals at `rate` per second for `seconds`. Refused requests are not retried.
     fn run(&mut self, seconds: u64, rate: f64) -> Seen {
         let end = self.now + seconds * 1_000_000;
-        let (mut next, mut answers, mut total) = (self.now, 0_u64, 0_u64);
+        let mut next = self.now;
+        let mut answers = 0_u64;
+        let mut total = 0_u64;
         while self.now < end {
             let done = self.server.working.first().copied().filter(|(at, ..)| *at <= next);
             if let Some(first @ (at, came, _)) = done {

@@ -78,7 +78,8 @@ impl RouteTable {
             })
             .collect();
         sources.sort_by_key(|source| (source.created, source.name));
-        let (mut routes, mut invalid) = (Vec::with_capacity(sources.len()), Vec::new());
+        let mut routes = Vec::with_capacity(sources.len());
+        let mut invalid = Vec::new();
         for source in sources {
             let known = previous.and_then(|previous| previous.compiled(source));
             routes.push(
@@ -169,7 +170,9 @@ impl CompiledRoute {
 
 /// Compiles the matches of `rule`.
 fn candidates(rule: &Arc<CompiledRule>, compiler: &mut RouteCompiler) -> Vec<RouteCandidate> {
-    let (any, index, matches) = ([RouteMatch::default()], rule.id().index, &rule.spec().matches);
+    let any = [RouteMatch::default()];
+    let index = rule.id().index;
+    let matches = &rule.spec().matches;
     let matches = if matches.is_empty() { &any[..] } else { matches };
     let candidates = matches.iter().enumerate().filter_map(|(at, one)| {
         let matcher = RequestMatcher::new(one, &format!("rules[{index}].matches[{at}]"), compiler)?;

@@ -245,10 +245,8 @@ fn requests_are_split_by_weight_within_a_percent() {
         }
         let total = f64::from(weights.iter().sum::<i32>());
         for (at, weight) in weights.iter().enumerate() {
-            let (expected, got) = (
-                f64::from(*weight) / total * 1e4,
-                counts.get(&format!("b{at}.shop")).copied().unwrap_or(0.0),
-            );
+            let expected = f64::from(*weight) / total * 1e4;
+            let got = counts.get(&format!("b{at}.shop")).copied().unwrap_or(0.0);
             assert!((got - expected).abs() < 10.0, "{weights:?}: {counts:?}");
         }
         assert!(rule.pick(1.0).is_some() && rule.pick(f64::NAN).is_some());
@@ -372,8 +370,8 @@ fn faults_are_injected_into_a_share_of_matching_requests() {
         "delay": { "percent": 50, "duration": "2s" }, "abort": { "percent": 10, "statusCode": 503 },
         "headers": [{ "name": "x-chaos", "type": "Present" }],
     });
-    let (delay, abort) =
-        (Some(Duration::from_secs(2)), Some(InjectedAbort::Http(StatusCode::SERVICE_UNAVAILABLE)));
+    let delay = Some(Duration::from_secs(2));
+    let abort = Some(InjectedAbort::Http(StatusCode::SERVICE_UNAVAILABLE));
     let chosen = routes(&json!([{ "filters": [{ "faultInjection": fault }] }]))
         .match_request(&request("GET /", &[]))
         .unwrap();

@@ -66,7 +66,8 @@ impl ProxyClient {
 
 /// Reads the response's head byte by byte, because what follows belongs to the tunnel.
 async fn read_status(stream: &mut (impl AsyncRead + Unpin)) -> Result<u16, ProxyError> {
-    let (mut line, mut status) = (Vec::new(), None);
+    let mut line = Vec::new();
+    let mut status = None;
     for _ in 0..MAX_RESPONSE_BYTES {
         let byte = stream.read_u8().await.map_err(|_| closed())?;
         if byte != b'\n' {

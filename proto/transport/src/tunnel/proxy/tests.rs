@@ -50,7 +50,8 @@ fn a_failure_names_the_proxy_but_not_its_password() {
 #[test]
 fn no_proxy_matches_addresses_networks_and_names() {
     let applies = |list| {
-        let (proxy, addr) = (excluding(list), GATEWAY.parse().unwrap());
+        let proxy = excluding(list);
+        let addr = GATEWAY.parse().unwrap();
         proxy.record_name(&"gw.phx.test:7443".parse().unwrap(), &[addr]);
         proxy.applies_to(addr)
     };
@@ -100,7 +101,8 @@ async fn responses_are_bounded_and_classified() {
 
 #[tokio::test]
 async fn a_failure_is_awaited_and_a_success_clears_it() {
-    let (proxy, addr) = (excluding(""), GATEWAY.parse().unwrap());
+    let proxy = excluding("");
+    let addr = GATEWAY.parse().unwrap();
     let attempt = proxy.begin(addr);
     let fail = async { attempt.fail(ProxyError::Refused(403)) };
     let (awaited, failure) = tokio::join!(proxy.latest_failure(addr), fail);

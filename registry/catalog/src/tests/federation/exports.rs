@@ -39,7 +39,8 @@ fn an_export_widens_only_if_it_was_previewed_and_shared() {
         (selected("env!=dev", &[]), "", "c2"),
         (selected("env=prod", &["c3", "phx"]), "phx", "c2 c3 phx"),
     ] {
-        let (mut r, widening) = (exporting(to.clone()), usize::from(before != after));
+        let mut r = exporting(to.clone());
+        let widening = usize::from(before != after);
         assert_eq!((&*reached(&r), r.catalog.widening_exports().count()), (before, widening));
         federate(&mut r);
         assert_eq!(reached(&r), before, "{to}");

@@ -23,8 +23,9 @@ fn changes_of_one_workload_become_one_event() {
 
 #[test]
 fn a_service_that_changes_all_the_time_is_reported_at_once_and_then_once_an_interval() {
-    let (mut events, start, slot) =
-        (PendingEvents::default(), Instant::now(), Duration::from_millis(100));
+    let mut events = PendingEvents::default();
+    let start = Instant::now();
+    let slot = Duration::from_millis(100);
     let name: ServiceName = "a.b".parse().unwrap();
     events.throttle(slot, start);
     let mut emitted = Vec::new();

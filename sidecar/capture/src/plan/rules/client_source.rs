@@ -18,7 +18,8 @@ pub(super) fn feature(redirect: &RedirectConfig, range: VipRange) -> NftFeature 
     let mut snat = NftChain::new("source_snat", "nat hook postrouting priority 90");
     let others = not_sidecar(redirect);
     for &own in &redirect.addresses {
-        let (ip, selected) = (family_keyword(own), selected(range, own));
+        let ip = family_keyword(own);
+        let selected = selected(range, own);
         for (chain, comment, action) in [
             (&mut owner, "only the sidecar", format!("{others} reject with tcp reset")),
             (&mut dnat, "destination", format!("dnat {ip} to {own}")),

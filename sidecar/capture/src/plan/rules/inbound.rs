@@ -16,7 +16,8 @@ pub(super) fn redirection(redirect: &RedirectConfig) -> NftChain {
     }
     exempt_sources(&mut chain, &redirect.inbound_from, "not redirected: ");
     for &own in &redirect.addresses {
-        let (ip, sidecar) = (family_keyword(own), SocketAddr::new(own, INBOUND_PORT));
+        let ip = family_keyword(own);
+        let sidecar = SocketAddr::new(own, INBOUND_PORT);
         chain.rule(
             format!("plain TCP to {own}"),
             format!("{ip} daddr {own} tcp dport {{ {ports} }} {SYN_ONLY} dnat {ip} to {sidecar}"),

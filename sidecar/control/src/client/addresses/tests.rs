@@ -82,7 +82,8 @@ fn the_newest_answer_wins_and_outlives_its_gateway() {
 
 #[test]
 fn unused_queries_make_room_before_new_ones_are_sent() {
-    let (cache, mut sent) = (cache(), BTreeSet::new());
+    let cache = cache();
+    let mut sent = BTreeSet::new();
     let watch = |port| cache.watch(AddressQuery::Destination(addr(port)));
     let mut held: Vec<_> = (0..MAX_ADDRESS_QUERIES).map(|port| watch(port).unwrap()).collect();
     cache.query_changes(&mut sent);

@@ -104,7 +104,8 @@ mod tests {
 
     #[test]
     fn an_unresponsive_gateway_triggers_resolution_with_backoff() {
-        let (mut schedule, start) = (ResolveSchedule::default(), Instant::now());
+        let mut schedule = ResolveSchedule::default();
+        let start = Instant::now();
         assert_eq!(times(&mut schedule, start, 0..60, &[1, 2], &[]), [0, 30_000]);
         let one = times(&mut schedule, start, 60..100, &[1], &[2]);
         assert_eq!(one, [0, 1_000, 3_000, 7_000, 15_000, 31_000]);
@@ -115,7 +116,8 @@ mod tests {
 
     #[test]
     fn a_name_without_an_address_is_tried_again() {
-        let (mut schedule, start) = (ResolveSchedule::default(), Instant::now());
+        let mut schedule = ResolveSchedule::default();
+        let start = Instant::now();
         let all =
             || GatewayLiveness { responsive: [NodeId(1)].into(), unresponsive: BTreeSet::new() };
         assert!(schedule.is_due(start, all(), 0.0));

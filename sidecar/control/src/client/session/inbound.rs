@@ -172,7 +172,8 @@ impl SessionReader {
 
     /// Applies an update of the cached state.
     fn apply_update(&self, message: ToSidecar) {
-        let (shared, node) = (&self.shared, self.context.node);
+        let shared = &self.shared;
+        let node = self.context.node;
         let valid = match message {
             ToSidecar::Service(_) if !shared.addresses.applies_egress_rules(node) => true,
             ToSidecar::Service(view) => self.update_service(view),
@@ -299,7 +300,9 @@ impl SessionReader {
             self.context.registered.send_replace(Some(Err(refusal.clone())));
             self.context.emit(SessionEvent::Refused { refusal, fatal }).await;
         } else {
-            let (gateway, reason, message) = (self.context.node, refusal.reason, refusal.message);
+            let gateway = self.context.node;
+            let reason = refusal.reason;
+            let message = refusal.message;
             tracing::warn!(%gateway, reason, message, "a gateway refused a request");
         }
     }

@@ -310,7 +310,8 @@ impl SessionWriter {
             // an older gateway would ignore the request
             SessionRequest::Endpoint { reply, .. } if !self.supports_assignments => {
                 let message = "this gateway's release does not support endpoint lookup by address";
-                let (reason, message) = (ENDPOINT_UNKNOWN.to_owned(), message.to_owned());
+                let reason = ENDPOINT_UNKNOWN.to_owned();
+                let message = message.to_owned();
                 let _ = reply.send(Err(Refusal { request: 0, reason, message }));
                 Ok(())
             }

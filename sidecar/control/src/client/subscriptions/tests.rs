@@ -58,7 +58,8 @@ async fn the_latest_view_wins_and_a_repeat_is_no_change() {
 fn a_service_is_in_use_until_its_last_user_goes() {
     let (views, metrics) = views(Vec::new());
     let mut version = views.version();
-    let (first, second) = (views.subscribe(&name("pay.shop")), views.subscribe(&name("pay.shop")));
+    let first = views.subscribe(&name("pay.shop"));
+    let second = views.subscribe(&name("pay.shop"));
     assert!(version.has_changed().unwrap());
     version.mark_unchanged();
     drop(first);
@@ -106,9 +107,11 @@ fn a_view_without_ports_is_not_cached_for_the_next_subscriber() {
 
 #[test]
 fn a_subscription_that_was_interrupted_between_two_lists_is_requested_again() {
-    let ((views, _), mut cursor) = (views(Vec::new()), SubscriptionCursor::default());
+    let (views, _) = views(Vec::new());
+    let mut cursor = SubscriptionCursor::default();
     let both = [name("cart.shop"), name("pay.shop")];
-    let (_cart, pay) = (views.subscribe(&both[0]), views.subscribe(&both[1]));
+    let _cart = views.subscribe(&both[0]);
+    let pay = views.subscribe(&both[1]);
     assert_eq!(views.lists(&mut cursor), [&both[..]]);
     drop(pay);
     let _pay = views.subscribe(&both[1]);
@@ -153,7 +156,8 @@ fn offers_outlive_an_empty_gateway_restart_for_a_grace_period() {
     let (views, _) = views(Vec::new());
     let subscription = views.subscribe(&name("pay.shop"));
     let healthy = || subscription.current().unwrap().offers.first().map(|offer| offer.healthy);
-    let (now, empty) = (Instant::now(), ServiceView { name: name("pay.shop"), offers: Vec::new() });
+    let now = Instant::now();
+    let empty = ServiceView { name: name("pay.shop"), offers: Vec::new() };
     views.publish(A, view("pay.shop", 1), now);
     views.publish(B, view("pay.shop", 2), now);
     assert_eq!(views.publish(A, empty.clone(), now), PublishOutcome::Ignored);

@@ -21,7 +21,8 @@ async fn client() -> TcpStream {
         |request, client: Http1Requester| async move {
             let path = request.uri().path().to_owned();
             if path == "/read" {
-                let (status, fields) = (StatusCode::CONTINUE, http::HeaderMap::new());
+                let status = StatusCode::CONTINUE;
+                let fields = http::HeaderMap::new();
                 client.interim.send(ResponseHead::new(status, fields, false));
                 request.into_body().collect().await.unwrap();
             }

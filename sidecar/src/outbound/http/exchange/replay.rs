@@ -100,7 +100,8 @@ impl StreamOpener for BufferedRequest {
         // a peer that stopped reading still sends a reply with the reason
         let _ = writer.write_all(all).await;
         writer.finish();
-        let (reply, retryable) = (read_frame(&mut recv, MAX_STREAM_HEADER).await, false);
+        let reply = read_frame(&mut recv, MAX_STREAM_HEADER).await;
+        let retryable = false;
         check_reply(peer, reply, retryable)?;
         Ok(AcceptedRequest { writer, reader: MessageReader::new(recv), lease, rest: Vec::new() })
     }

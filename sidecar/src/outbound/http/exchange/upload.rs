@@ -56,9 +56,11 @@ pub(super) fn upload_remainder(
     mut writer: MessageWriter,
     rest: Vec<Bytes>,
 ) -> (UploadFuture, Arc<AtomicU64>) {
-    let (bytes, mut body) = (Arc::new(AtomicU64::new(0)), opener.body);
+    let bytes = Arc::new(AtomicU64::new(0));
+    let mut body = opener.body;
     let counted = Arc::clone(&bytes);
-    let (connection, total) = (opener.connection, AtomicU64::new(opener.bytes as u64));
+    let connection = opener.connection;
+    let total = AtomicU64::new(opener.bytes as u64);
     let upload = async move {
         let on_sent = |count| {
             counted.fetch_add(count as u64, Relaxed);
@@ -78,8 +80,8 @@ pub(super) async fn send_before_tunnel(
     accepted: &mut AcceptedRequest,
     access: &AccessLogEntry,
 ) -> Result<Option<ResponseHead>, OutboundError> {
-    let (AcceptedRequest { writer, reader, rest, .. }, interim) =
-        (accepted, opener.interim.clone());
+    let AcceptedRequest { writer, reader, rest, .. } = accepted;
+    let interim = opener.interim.clone();
     tokio::select! {
         biased;
         head = read_final_head(reader, &interim) => head.map(Some).map_err(

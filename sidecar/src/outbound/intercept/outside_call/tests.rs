@@ -52,7 +52,8 @@ async fn a_wider_rule_does_not_bypass_an_exit() {
 
 #[tokio::test]
 async fn a_direct_connection_that_needs_an_exit_is_refused() {
-    let (control, tcp) = (with_exit("*.a.test"), request("db.a.test").await);
+    let control = with_exit("*.a.test");
+    let tcp = request("db.a.test").await;
     let mut call = OutsideCall::new(&control, ADDR);
     let refusal = call.inspect(&tcp, &tcp).await.unwrap_err();
     assert!(refusal.to_string().contains("only via db.exits"), "{refusal}");
@@ -76,7 +77,8 @@ async fn first_bytes_do_not_wait_for_the_lookups_of_a_dry_run() {
     let control = control(json!({ "mode": "dry-run", "allow": [{ "hosts": ["*.test"] }] }));
     control.hosts.mock("slow.test", pending());
     control.hosts.mock("fast.test", ready(ADDR.ip()));
-    let (slow, fast) = (request("slow.test").await, request("fast.test").await);
+    let slow = request("slow.test").await;
+    let fast = request("fast.test").await;
     let mut call = OutsideCall::new(&control, ADDR);
     call.inspect(&slow, &slow).now_or_never().expect("it waits").unwrap();
     call.inspect(&fast, &fast).await.unwrap();

@@ -44,7 +44,8 @@ impl ApplicationPorts {
         requested: bool,
         now: Instant,
     ) -> io::Result<()> {
-        let ((addr, transport), key) = (listen_addr, (listen_addr.0.port(), listen_addr.1));
+        let (addr, transport) = listen_addr;
+        let key = (listen_addr.0.port(), listen_addr.1);
         let waits = |(at, transport): &&ListenAddr| {
             (at.port(), *transport) == key && is_observable(*at) && !is_listening(*at, *transport)
         };
@@ -91,7 +92,8 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let addr = listener.local_addr().unwrap();
         let ports = ApplicationPorts::new(vec![(addr, Transport::Tcp)]);
-        let (vip, now) = (SocketAddr::from(([240, 0, 0, 9], addr.port())), Instant::now());
+        let vip = SocketAddr::from(([240, 0, 0, 9], addr.port()));
+        let now = Instant::now();
         assert!(
             ports.check((vip, Transport::Tcp), false, now).is_ok(),
             "it listens on one address"
@@ -106,7 +108,8 @@ mod tests {
 
     #[test]
     fn a_wildcard_port_stays_reserved_during_a_restart() {
-        let (ports, now) = (ApplicationPorts::default(), Instant::now());
+        let ports = ApplicationPorts::default();
+        let now = Instant::now();
         let listen_addr = ("240.0.0.9:9001".parse().unwrap(), Transport::Tcp);
         ports.seen.lock().insert((9001, Transport::Tcp), now);
         assert!(

@@ -178,8 +178,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let handover_set = HandoverSet::new(Arc::new(lock_dir(dir.path()).unwrap()));
         let of_before = TcpListener::bind("127.0.0.1:0").unwrap();
-        let (addr, other) =
-            (of_before.local_addr().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
+        let addr = of_before.local_addr().unwrap();
+        let other = TcpListener::bind("127.0.0.1:0").unwrap();
         let unused = other.local_addr().unwrap();
         // Simulates the old process still holding the socket.
         let still = of_before.try_clone().unwrap();

@@ -41,14 +41,16 @@ impl SidecarPopulation {
         let tokens: Vec<_> = (0..services)
             .map(|index| token(admin, &[name(index)], &format!("app{index}")))
             .collect();
-        let (mut workloads, mut subscribers) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+        let mut workloads = Vec::new();
+        let mut subscribers = BTreeMap::<_, Vec<_>>::new();
         for number in 0..count {
             let own = number / REPLICAS;
             let others = (own..own + USED).map(|next| 1 + next % (services - 1));
             let uses: Vec<_> = others.chain([0]).map(name).collect();
             uses.iter()
                 .for_each(|service| subscribers.entry(service.clone()).or_default().push(number));
-            let (token, serves) = (tokens[own].clone(), vec![name(own)]);
+            let token = tokens[own].clone();
+            let serves = vec![name(own)];
             workloads.push(SimulatedWorkload { token, serves, uses });
         }
         let (running, delays) = Default::default();
@@ -61,7 +63,8 @@ impl SidecarPopulation {
 
     /// Starts all sidecars, and waits until they are attached.
     pub(super) async fn start_all(self: &Arc<Self>, at_once: usize) {
-        let (mut starting, mut tick) = (JoinSet::new(), interval(START_INTERVAL));
+        let mut starting = JoinSet::new();
+        let mut tick = interval(START_INTERVAL);
         for number in 0..self.workloads.len() {
             if starting.len() >= at_once {
                 starting.join_next().await.transpose().expect("a sidecar starts");
@@ -86,7 +89,8 @@ impl SidecarPopulation {
     pub(super) async fn replace_during<T>(self: &Arc<Self>, end: impl Future<Output = T>) -> T {
         let count = self.workloads.len();
         let mut tick = interval(LIFETIME / u32::try_from(count).unwrap());
-        let (mut replacing, mut end) = (JoinSet::new(), std::pin::pin!(end));
+        let mut replacing = JoinSet::new();
+        let mut end = std::pin::pin!(end);
         let mut position = rand::random_range(0..count);
         loop {
             tokio::select! {

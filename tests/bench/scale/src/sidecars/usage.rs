@@ -26,7 +26,8 @@ impl GatewayUsage {
     }
 
     pub(super) fn record(&self, figures: &mut Figures, phase: &str) {
-        let (seconds, gateways) = (self.begun.elapsed().as_secs_f64(), self.pids.len() as f64);
+        let seconds = self.begun.elapsed().as_secs_f64();
+        let gateways = self.pids.len() as f64;
         let worked: Duration = self.pids.iter().copied().map(process::worked).sum();
         let cores = (worked - self.worked).as_secs_f64() / seconds;
         let own = (process::worked(std::process::id()) - self.simulator_worked).as_secs_f64();

@@ -43,10 +43,13 @@ pub(super) struct SimulatedInstance {
 impl SimulatedInstance {
     /// Tries until it succeeds, and starts its probes.
     pub(super) async fn enroll(network: &SimulatedNetwork, token: &JoinToken) -> Self {
-        let (host, core, key) = (network.new_host(), &token.core, KeyPair::generate().unwrap());
+        let host = network.new_host();
+        let core = &token.core;
+        let key = KeyPair::generate().unwrap();
         let path = || SimulatedPath { host, gateway: network.choose_gateway(&[]) };
         let Issued { chain, bundle, .. } = with_backoff(|| join(network, path(), core, &key)).await;
-        let (svid, bundles) = (SvidSource::new(Svid::new(chain, key).unwrap()), BundleStore::new());
+        let svid = SvidSource::new(Svid::new(chain, key).unwrap());
+        let bundles = BundleStore::new();
         bundles.set(TrustBundle::new(bundle.trust_domain, bundle.roots).unwrap()).unwrap();
         let rule = ServerRule::GatewayOf(core.trust_domain.clone());
         let tls = client_config(rule, &bundles, Some(&svid), alpn::CTL).unwrap();
@@ -91,7 +94,8 @@ async fn join(
     core: &TokenCore,
     key: &KeyPair,
 ) -> Option<Issued> {
-    let (roots, trust_domain) = (vec![core.root_fingerprint], core.trust_domain.clone());
+    let roots = vec![core.root_fingerprint];
+    let trust_domain = core.trust_domain.clone();
     let rule = ServerRule::Pinned { roots, trust_domain };
     let tls = client_config(rule, &BundleStore::new(), None, alpn::CTL).unwrap();
     let connection = network.connect(path, core.cluster_id, tls, None).await?;

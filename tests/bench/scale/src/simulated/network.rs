@@ -80,7 +80,8 @@ impl SimulatedNetwork {
             lost_sessions: AtomicU64::new(0),
             declared_gone: AtomicU64::new(0),
         });
-        let (weak, mut buffer) = (Arc::downgrade(&network), vec![0; RECEIVE_BATCH_BYTES]);
+        let weak = Arc::downgrade(&network);
+        let mut buffer = vec![0; RECEIVE_BATCH_BYTES];
         std::thread::spawn(move || {
             // Real sidecars do not probe late because a gateway is busy. This needs privileges.
             let _ = rustix::process::setpriority_process(None, -10);
@@ -94,7 +95,8 @@ impl SimulatedNetwork {
 
     /// Returns whether more probes may be due.
     fn serve_socket(&self, buffer: &mut [u8]) -> bool {
-        let (mut probes, now) = (self.probes.lock(), Instant::now());
+        let mut probes = self.probes.lock();
+        let now = Instant::now();
         self.socket.receive(buffer, |path, datagram| probes.handle_reply(path, datagram));
         for (gateway, dead) in self.dead.iter().enumerate() {
             if probes.is_dead(gateway, now) && !dead.is_cancelled() {

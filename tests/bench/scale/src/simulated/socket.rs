@@ -66,7 +66,8 @@ impl MultiAddressSocket {
 
     /// An error counts as a lost packet.
     pub(super) fn send(&self, path: SimulatedPath, contents: &[u8]) {
-        let (destination, src_ip) = (self.gateways[path.gateway], Some(host_ip(path.host)));
+        let destination = self.gateways[path.gateway];
+        let src_ip = Some(host_ip(path.host));
         let transmit = Transmit { destination, ecn: None, contents, segment_size: None, src_ip };
         let _ = self.state.send((&self.socket).into(), &transmit);
     }
@@ -124,7 +125,8 @@ impl AsyncUdpSocket for MultiAddressSocket {
         let mut queue = self.queue.lock().unwrap();
         let count = ready!(queue.poll_recv_many(context, &mut batch, buffers.len()));
         for (((path, datagram), buffer), meta) in batch.into_iter().zip(buffers).zip(metas) {
-            let (addr, len) = (path.virtual_addr(), datagram.len().min(buffer.len()));
+            let addr = path.virtual_addr();
+            let len = datagram.len().min(buffer.len());
             buffer[..len].copy_from_slice(&datagram[..len]);
             *meta = RecvMeta { addr, len, stride: len, ..RecvMeta::default() };
         }

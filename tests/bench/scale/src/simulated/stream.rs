@@ -13,7 +13,8 @@ pub(super) struct SimulatedStream {
 impl SimulatedStream {
     pub(super) async fn open(connection: Connection, workload: Option<WorkloadId>) -> Option<Self> {
         let (send, receive) = connection.open_bi().await.ok()?;
-        let (writer, reader) = (FrameWriter::new(send), FrameReader::new(receive));
+        let writer = FrameWriter::new(send);
+        let reader = FrameReader::new(receive);
         let mut stream = Self { connection, writer, reader };
         stream.send(Hello { version: own_version(), workload }).await?;
         matches!(stream.receive().await?, ToSidecar::Welcome(_)).then_some(stream)

@@ -78,7 +78,8 @@ fn an_issuer_outage_is_a_warning_and_gateways_and_backups_outlast_the_expiry() {
     drop(mesh.sidecar(&iad, "after").listen("db.shop:80").start());
 
     iad.gateways.iter_mut().for_each(|gateway| gateway.process.kill());
-    let (ip, key) = (iad.gateways[0].ip, iad.gateways[0].data_dir.join("seal.key"));
+    let ip = iad.gateways[0].ip;
+    let key = iad.gateways[0].data_dir.join("seal.key");
     iad.restore_at(ip, &mesh.path("iad.backup"), &key);
     pki.wait_signer("iad", &next);
     mesh.sidecar(&iad, "restored").listen("db.shop:80").start();

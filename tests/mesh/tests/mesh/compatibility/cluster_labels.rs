@@ -21,12 +21,14 @@ fn an_old_sidecar_follows_labels() {
     let Some(Releases { old, new }) = Releases::find("an_old_sidecar_follows_labels") else {
         return;
     };
-    let (mesh, service) = (&new.mesh, Service::echo());
+    let mesh = &new.mesh;
+    let service = Service::echo();
     let [iad, phx] = ["iad", "phx"].map(|name| mesh.cluster(name).start());
     mesh.federate(&[&iad, &phx]);
     let _pay = old.mesh.sidecar(&phx, "pay").serve("pay.shop:80", service.addr()).start();
     let web = old.mesh.sidecar(&iad, "web").listen("pay.shop:80").start();
-    let (addr, file) = (web.addr("pay.shop:80"), mesh.path("policy.yaml"));
+    let addr = web.addr("pay.shop:80");
+    let file = mesh.path("policy.yaml");
     std::fs::write(&file, POLICY).unwrap();
     cli(mesh, "phx", &format!("apply -f {}", file.display()));
     cli(mesh, "phx", "export pay.shop -l env");

@@ -9,7 +9,8 @@ use causeway_test_mesh::{SOON, Service, loopback, wait_until};
 #[test]
 fn old_sidecars_and_clusters_accept_an_intermediate() {
     let Some(Releases { old, new }) = Releases::find("company_ca") else { return };
-    let (mesh, service) = (&new.mesh, Service::echo());
+    let mesh = &new.mesh;
+    let service = Service::echo();
     let Some(pki) = Pki::new(mesh) else { return };
     let iad = pki.cluster("iad", &pki.intermediate("iad", RSA)).start();
     let phx = old.mesh.cluster("phx").start();

@@ -9,7 +9,8 @@ const SERVER: &str = "{ protocol: HTTP, backendRef: { name: auth.shop, port: 80 
 #[test]
 fn old_sidecars_fail_closed() {
     let Some(Releases { old, new }) = Releases::find("old_sidecars_fail_closed") else { return };
-    let (mesh, service) = (&new.mesh, Service::http("pay"));
+    let mesh = &new.mesh;
+    let service = Service::http("pay");
     let iad = mesh.cluster("iad").start();
     let _pay = old.mesh.sidecar(&iad, "pay").serve("pay.shop:80", service.addr()).start();
     let web = old.mesh.sidecar(&iad, "web").listen("pay.shop:80").start();

@@ -9,8 +9,10 @@ fn old_callers_follow_an_evacuation() {
     let Some(Releases { old, new }) = Releases::find("old_callers_follow_an_evacuation") else {
         return;
     };
-    let (old, new) = (&old.mesh, &new.mesh);
-    let (iad, phx) = (new.cluster("iad").start(), old.cluster("phx").start());
+    let old = &old.mesh;
+    let new = &new.mesh;
+    let iad = new.cluster("iad").start();
+    let phx = old.cluster("phx").start();
     let fra = new.cluster("fra").start();
     new.link(&iad, &phx);
     new.link(&iad, &fra);

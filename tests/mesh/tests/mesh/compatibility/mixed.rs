@@ -145,8 +145,8 @@ fn share_a_link(inviting: &Release, accepting: &Release) {
         }
         sidecars
     };
-    let (iad_sidecars, phx_sidecars) =
-        (start(&iad, &in_iad, &in_phx), start(&phx, &in_phx, &in_iad));
+    let iad_sidecars = start(&iad, &in_iad, &in_phx);
+    let phx_sidecars = start(&phx, &in_phx, &in_iad);
     let wait_both_directions = || {
         wait_all_reachable(&iad_sidecars, &in_phx);
         wait_all_reachable(&phx_sidecars, &in_iad);

@@ -35,7 +35,8 @@ fn an_old_leader_sends_a_snapshot() {
 
 /// Each of three voters hands over to the next, which is the only one that is not drained.
 fn transfer_in_a_circle(first: &Release, others: &Release) {
-    let (mesh, names) = (&first.mesh, [first.name, others.name, others.name]);
+    let mesh = &first.mesh;
+    let names = [first.name, others.name, others.name];
     let mut iad = mesh.cluster("iad").start();
     iad.set_binary(&others.binary);
     iad.add_at(loopback(), &[]);
@@ -51,7 +52,8 @@ fn transfer_in_a_circle(first: &Release, others: &Release) {
         let transfers =
             || iad.gateways[from].process.log().matches("transferred registry leadership").count();
         run("drain", third);
-        let (before, started) = (transfers(), Instant::now());
+        let before = transfers();
+        let started = Instant::now();
         run("drain", from);
         wait_until(SOON, "the successor leads", || iad.leader(context) == to);
         println!(
@@ -79,7 +81,8 @@ fn send_snapshot(leader: &Release, joining: &Release) {
     cli(mesh, "iad", &format!("backup -o {}", backup.display()));
     let first = &mut iad.gateways[0];
     first.process.kill();
-    let (ip, seal_key) = (first.ip, first.data_dir.join("seal.key"));
+    let ip = first.ip;
+    let seal_key = first.data_dir.join("seal.key");
     let restored = iad.restore_at(ip, &backup, &seal_key).node();
     wait_until(SOON, "the restored gateway has recorded its address", || {
         mesh.run(&["token", "create", "--context", "iad"]).code == Some(0)

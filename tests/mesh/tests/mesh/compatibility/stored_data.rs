@@ -65,7 +65,8 @@ impl Populated {
         cli(mesh, "iad", &format!("gateways remove {removed}"));
         cli(mesh, "iad", &format!("gateways drain {drained}"));
 
-        let (backend, kubernetes) = (Backend::start("pay"), Kubernetes::new("one"));
+        let backend = Backend::start("pay");
+        let kubernetes = Kubernetes::new("one");
         apply_attestor(mesh, &kubernetes);
         let account = mount(mesh, "web", &kubernetes.sign(&claims("shop", "web", "iad", now())));
         let server = backend.served_by(mesh.sidecar(&iad, "pay")).start();
@@ -218,7 +219,8 @@ fn restore(old: &Release, restoring: &Release, new: &Release) {
     stored.stop_gateways();
 
     let first = &stored.iad.gateways[0];
-    let (ip, seal_key) = (first.ip, first.data_dir.join("seal.key"));
+    let ip = first.ip;
+    let seal_key = first.data_dir.join("seal.key");
     stored.iad.set_binary(&restoring.binary);
     let gateway = stored.iad.restore_at(ip, &backup, &seal_key);
     if restoring.binary != new.binary {

@@ -17,7 +17,8 @@ fn unreliable_application(is_faulty: Arc<AtomicBool>, requests: Arc<AtomicU64>) 
             if !line?.is_empty() {
                 continue;
             }
-            let (number, is_faulty) = (requests.fetch_add(1, Relaxed), is_faulty.load(Relaxed));
+            let number = requests.fetch_add(1, Relaxed);
+            let is_faulty = is_faulty.load(Relaxed);
             if is_faulty && number % 100 == 5 {
                 std::thread::sleep(Duration::from_secs(1));
             }
@@ -34,7 +35,8 @@ fn unreliable_application(is_faulty: Arc<AtomicBool>, requests: Arc<AtomicU64>) 
 fn an_unreliable_application_is_named_with_its_callers_in_both_clusters() {
     let mesh = Mesh::new("diagnose-unreliable");
     let (iad, phx) = mesh.pair(1);
-    let (is_faulty, requests) = (Arc::<AtomicBool>::default(), Arc::<AtomicU64>::default());
+    let is_faulty = Arc::<AtomicBool>::default();
+    let requests = Arc::<AtomicU64>::default();
     let application = unreliable_application(is_faulty.clone(), requests.clone());
     let _pay = mesh.sidecar(&phx, "pay").serve("pay.shop:80", application.addr()).start();
     mesh.ok(&["export", "pay.shop", "--context", "phx"]);
@@ -85,7 +87,8 @@ fn an_unreliable_application_is_named_with_its_callers_in_both_clusters() {
 fn one_endpoint_is_named(behavior: Behavior, reason: &str) {
     let mesh = Mesh::new(reason);
     let iad = mesh.cluster("iad").start();
-    let (good, mut bad) = (Application::new("good"), Application::new("bad"));
+    let good = Application::new("good");
+    let mut bad = Application::new("bad");
     let serve = |name, addr| mesh.sidecar(&iad, name).serve("pay.shop:80", addr).start();
     let _good = workload(&mesh, "iad", || serve("good", good.addr()));
     let (_bad, id) = workload(&mesh, "iad", || serve("bad", bad.addr()));

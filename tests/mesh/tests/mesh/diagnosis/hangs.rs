@@ -59,7 +59,8 @@ fn assert_one_finding(mesh: &Mesh) {
 fn abandoned_requests_are_released() {
     const AT_ONCE: usize = 100;
     let mesh = Mesh::new("abandoned");
-    let (iad, (service, hang)) = (mesh.cluster("iad").start(), application());
+    let iad = mesh.cluster("iad").start();
+    let (service, hang) = application();
     let pay = mesh.sidecar(&iad, "pay").serve(PORT, service.addr()).start();
     let web = mesh.sidecar(&iad, "web").listen(PORT).start();
     wait_until(SOON, "it responds", || get(web.addr(PORT), "/").is_ok());
@@ -83,7 +84,9 @@ fn abandoned_requests_are_released() {
     };
     // The allocator keeps the memory for one round.
     let memory = || sidecars.map(|sidecar| sidecar.process.anonymous_pss() >> 10);
-    let (cold, (), warm) = (memory(), abandon(), memory());
+    let cold = memory();
+    let () = abandon();
+    let warm = memory();
     let count = if is_measured() { 10_000 } else { 1000 };
     (0..count / AT_ONCE).for_each(|_| abandon());
     let after = memory();
@@ -95,7 +98,8 @@ fn abandoned_requests_are_released() {
 #[test]
 fn requests_without_a_timeout_show_while_they_wait() {
     let mesh = Mesh::new("waiting");
-    let (iad, (service, hang)) = (mesh.cluster("iad").start(), application());
+    let iad = mesh.cluster("iad").start();
+    let (service, hang) = application();
     let _pay = mesh.sidecar(&iad, "pay").serve(PORT, service.addr()).start();
     let web = mesh.sidecar(&iad, "web").listen(PORT).start();
     wait_until(SOON, "it responds", || get(web.addr(PORT), "/").is_ok());
@@ -113,7 +117,8 @@ fn requests_without_a_timeout_show_while_they_wait() {
 #[test]
 fn a_hung_endpoint_of_three_stops_getting_requests() {
     let mesh = Mesh::new("hung-endpoint");
-    let (iad, applications) = (mesh.cluster("iad").start(), [(); 3].map(|()| application()));
+    let iad = mesh.cluster("iad").start();
+    let applications = [(); 3].map(|()| application());
     let servers = [0, 1, 2].map(|at| {
         let builder = mesh.sidecar(&iad, &format!("pay-{at}"));
         workload(&mesh, "iad", || builder.serve(PORT, applications[at].0.addr()).start())
@@ -123,12 +128,14 @@ fn a_hung_endpoint_of_three_stops_getting_requests() {
     (0..100).for_each(|_| drop(get(addr, "/").unwrap()));
     applications[0].1.is_on.store(true, Relaxed);
     let call = move || {
-        let (mut stream, mut status) = (send(addr), [0; 12]);
+        let mut stream = send(addr);
+        let mut status = [0; 12];
         stream.set_read_timeout(Some(Duration::from_secs(1))).unwrap();
         stream.read_exact(&mut status).is_ok() && status.ends_with(b"200")
     };
     // 50 calls a second, whatever became of the earlier ones
-    let (began, seconds) = (Instant::now(), if is_measured() { 50 } else { 18 });
+    let began = Instant::now();
+    let seconds = if is_measured() { 50 } else { 18 };
     let start = |number| {
         std::thread::sleep((Duration::from_millis(20) * number).saturating_sub(began.elapsed()));
         std::thread::spawn(call)
@@ -147,7 +154,8 @@ fn a_hung_endpoint_of_three_stops_getting_requests() {
 #[test]
 fn a_frozen_sidecar_of_two_is_named_until_it_resumes() {
     let mesh = Mesh::new("frozen-sidecar");
-    let (iad, service) = (mesh.cluster("iad").start(), Service::http("pay"));
+    let iad = mesh.cluster("iad").start();
+    let service = Service::http("pay");
     let serve = |name| mesh.sidecar(&iad, name).serve(PORT, service.addr()).start();
     let [_other, (frozen, id)] = ["a", "b"].map(|name| workload(&mesh, "iad", || serve(name)));
     wait_until(SOON, "both have reported", || {

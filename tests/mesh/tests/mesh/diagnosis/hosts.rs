@@ -111,7 +111,8 @@ fn sidecar_faults_are_named() {
 fn a_dns_loop_is_named() {
     let mesh = Mesh::new("diagnose-dns");
     let iad = mesh.cluster("iad").start();
-    let (own, resolver) = ((loopback(), 5353).into(), UdpSocket::bind((loopback(), 0)).unwrap());
+    let own = (loopback(), 5353).into();
+    let resolver = UdpSocket::bind((loopback(), 0)).unwrap();
     let upstream = resolver.local_addr().unwrap();
     let start = || mesh.sidecar(&iad, "web").names(own, upstream).start();
     let (_web, id) = workload(&mesh, "iad", start);
@@ -136,7 +137,8 @@ fn own_release() -> String {
 
 #[test]
 fn gateways_report_the_release_of_their_binary() {
-    let (mesh, own) = (Mesh::new("own-release"), own_release());
+    let mesh = Mesh::new("own-release");
+    let own = own_release();
     let iad = mesh.cluster("iad").start();
     assert_eq!(mesh.gateways("iad")[0]["release"], own.as_str());
     assert_eq!(mesh.json(&["status", "--context", "iad"])["release"], own.as_str());
@@ -148,7 +150,8 @@ fn gateways_report_the_release_of_their_binary() {
 #[test]
 fn mixed_releases_are_named() {
     let mesh = Mesh::new("diagnose-releases");
-    let (own, binary) = (own_release(), binary().display());
+    let own = own_release();
+    let binary = binary().display();
     let other = own.replace(|digit: char| digit.is_ascii_digit(), "9");
     let pattern = own.replace('.', "\\.");
     shell(&mesh, &format!("LC_ALL=C sed 's/{pattern}/{other}/g' {binary} >other; chmod +x other"))

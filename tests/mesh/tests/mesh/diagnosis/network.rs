@@ -51,7 +51,8 @@ fn a_small_mtu_and_blocked_udp_are_named() {
     let Some(hosts) = isolate("a_small_mtu_and_blocked_udp_are_named") else { return };
     let mesh = Mesh::new("diagnose-udp");
     let (iad, phx) = mesh.pair(1);
-    let (here, there) = (&iad.gateways[0], phx.gateways[0].ip);
+    let here = &iad.gateways[0];
+    let there = phx.gateways[0].ip;
     wait_healthy(&mesh, "iad");
 
     let route = format!("local {there} dev lo table local mtu lock 1100");
@@ -76,7 +77,8 @@ fn a_one_way_failure_is_named_with_its_direction() {
     wait_all_pairs(&mesh, &iad, &phx);
     wait_healthy(&mesh, "iad");
 
-    let (from, to) = (&iad.gateways[0], &phx.gateways[0]);
+    let from = &iad.gateways[0];
+    let to = &phx.gateways[0];
     nft(&format!("add rule ip test in ip saddr {} ip daddr {} drop", from.ip, to.ip)).unwrap();
     let cause = wait_cause(&mesh, "iad", "one-way-link link phx iad");
     let direction = format!("from gateway {} (here) to gateway {} (phx)", from.node(), to.node());
@@ -94,7 +96,8 @@ fn a_one_way_failure_of_the_only_gateway_pair_is_named() {
     wait_healthy(&mesh, "iad");
     wait_healthy(&mesh, "phx");
 
-    let (from, to) = (iad.gateways[0].ip, phx.gateways[0].ip);
+    let from = iad.gateways[0].ip;
+    let to = phx.gateways[0].ip;
     nft(&format!("add rule ip test in ip saddr {from} ip daddr {to} drop")).unwrap();
     wait_cause(&mesh, "phx", "link-down link iad phx");
     let cause = wait_cause(&mesh, "iad", "one-way-link link phx iad");
@@ -105,12 +108,14 @@ fn a_one_way_failure_of_the_only_gateway_pair_is_named() {
 fn every_gateway_warns_about_the_one_that_is_cut_off() {
     let Some(_hosts) = isolate("every_gateway_warns_about_the_one_that_is_cut_off") else { return };
     let mesh = Mesh::new("diagnose-cut-off");
-    let (mut iad, phx) = (mesh.cluster("iad").gateways(2).start(), mesh.cluster("phx").start());
+    let mut iad = mesh.cluster("iad").gateways(2).start();
+    let phx = mesh.cluster("phx").start();
     iad.add_forwarder();
     mesh.link(&iad, &phx);
     wait_healthy(&mesh, "iad");
 
-    let (here, there) = (iad.gateways[0].ip, phx.gateways[0].ip);
+    let here = iad.gateways[0].ip;
+    let there = phx.gateways[0].ip;
     let both = format!("{{ {here} . {there}, {there} . {here} }}");
     nft(&format!("add rule ip test in ip saddr . ip daddr {both} drop")).unwrap();
     let wanted = format!("cut-off-gateway gateway {} iad", iad.gateways[0].node());
@@ -127,12 +132,14 @@ fn every_gateway_warns_about_the_one_that_is_cut_off() {
 fn every_gateway_names_the_loss_of_one_pair() {
     let Some(_hosts) = isolate("every_gateway_names_the_loss_of_one_pair") else { return };
     let mesh = Mesh::new("diagnose-loss");
-    let (iad, phx) = (mesh.cluster("iad").gateways(2).start(), mesh.cluster("phx").start());
+    let iad = mesh.cluster("iad").gateways(2).start();
+    let phx = mesh.cluster("phx").start();
     mesh.link(&iad, &phx);
     wait_all_pairs(&mesh, &iad, &phx);
     wait_healthy(&mesh, "iad");
 
-    let (from, to) = (phx.gateways[0].ip, iad.gateways[1].ip);
+    let from = phx.gateways[0].ip;
+    let to = iad.gateways[1].ip;
     let rule = format!("add rule ip test in ip saddr {from} ip daddr {to}");
     nft(&format!("{rule} meta l4proto tcp drop; {rule} numgen random mod 3 0 drop")).unwrap();
     let names_loss = |causes: &[serde_json::Value]| {

@@ -87,7 +87,8 @@ struct OutcomeScenario {
 
 impl OutcomeScenario {
     fn start(mesh: &Mesh, pair: &(Cluster, Cluster), combination: Combination, seed: u64) -> Self {
-        let (mut rng, name) = (StdRng::seed_from_u64(seed), combination.join("-"));
+        let mut rng = StdRng::seed_from_u64(seed);
+        let name = combination.join("-");
         let (is_remote, percent) = match combination[1] {
             // only its own cluster knows what became of a sidecar
             "mesh" => (false, 100),
@@ -96,7 +97,8 @@ impl OutcomeScenario {
         };
         let (at, cluster) = if is_remote { (&pair.1, "phx") } else { (&pair.0, "iad") };
         let mut program = ScenarioProgram::start(combination, percent, seed);
-        let (service, port) = (format!("{name}.shop"), format!("{name}.shop:80"));
+        let service = format!("{name}.shop");
+        let port = format!("{name}.shop:80");
         let server = mesh.sidecar(at, &name).serve(&port, program.read().parse().unwrap()).start();
         mesh.ok(&["export", &service, "--context", cluster]);
         mesh.wait_offer("iad", &service, cluster, 1);
@@ -143,7 +145,8 @@ impl OutcomeScenario {
     /// Compares `stat` with the record of the client, which has been told to stop.
     fn compare(&mut self, mesh: &Mesh) {
         let counts: Vec<f64> = self.program.read().split(' ').map(|n| n.parse().unwrap()).collect();
-        let (began, expected) = (Instant::now(), 100.0 * counts[0] / counts[1]);
+        let began = Instant::now();
+        let expected = 100.0 * counts[0] / counts[1];
         wait_until(2 * within(SOON), "stat agrees with the client", || {
             let stat = mesh.json(&["stat", &self.service, "--window", "1h", "--context", "iad"]);
             let [edges, clusters] =
@@ -171,7 +174,8 @@ fn run_batch(batch: &[Combination], rng: &mut StdRng) {
     let start = |one: &Combination| OutcomeScenario::start(&mesh, &pair, *one, rng.random());
     let mut scenarios: Vec<_> = batch.iter().map(start).collect();
     scenarios.iter_mut().for_each(|scenario| drop(scenario.program.read()));
-    let (began, is_cut) = (Instant::now(), batch[0][1] == "network");
+    let began = Instant::now();
+    let is_cut = batch[0][1] == "network";
     if is_cut {
         pair.1.gateways[0].process.signal(Signal::STOP);
     }
@@ -208,7 +212,8 @@ fn stat_and_diagnose_agree_with_the_clients() {
     let default = if is_measured() { rand::random() } else { 1 };
     let seed = std::env::var("CAUSEWAY_SEED").map_or(default, |seed| seed.parse().unwrap());
     println!("seed {seed}");
-    let (mut rng, mut all) = (StdRng::seed_from_u64(seed), combinations());
+    let mut rng = StdRng::seed_from_u64(seed);
+    let mut all = combinations();
     all.shuffle(&mut rng);
     all.truncate(if is_measured() { all.len() } else { BATCH / 2 });
     let cut = PROTOCOLS.map(|protocol| [protocol, "network", "cut"]);

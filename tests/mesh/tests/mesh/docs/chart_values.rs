@@ -16,8 +16,10 @@ const TABLE_HEAD: &str = "\n| Value | Default | Meaning |\n| --- | --- | --- |\n
 /// Renders the top-level values as one table, and each top-level mapping as a section. YAML
 /// parsers drop comments, so this reads lines: one key each, indented by two spaces per level.
 fn render(values: &str) -> String {
-    let (mut top_level, mut sections) = (String::new(), String::new());
-    let (mut path, mut comment) = (Vec::new(), Vec::new());
+    let mut top_level = String::new();
+    let mut sections = String::new();
+    let mut path = Vec::new();
+    let mut comment = Vec::new();
     for line in values.lines().filter(|line| !line.is_empty()) {
         let text = line.trim_start();
         if let Some(words) = text.strip_prefix('#') {
@@ -27,7 +29,8 @@ fn render(values: &str) -> String {
         let (key, default) = text.split_once(':').expect("each value fits on the line of its key");
         path.truncate((line.len() - text.len()) / 2);
         path.push(key);
-        let (name, meaning) = (path.join("."), std::mem::take(&mut comment).join(" "));
+        let name = path.join(".");
+        let meaning = std::mem::take(&mut comment).join(" ");
         let is_explained = !meaning.is_empty() || name.contains(".resources.");
         assert!(is_explained, "add a comment above {name} in values.yaml");
         let meaning = meaning.replace('|', "\\|");
@@ -44,7 +47,8 @@ fn render(values: &str) -> String {
 #[test]
 fn the_reference_is_current() {
     let values = fs::read_to_string(root().join("deploy/helm/causeway/values.yaml")).unwrap();
-    let (file, page) = (root().join(PAGE), render(&values));
+    let file = root().join(PAGE);
+    let page = render(&values);
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         fs::write(&file, &page).unwrap();
     }

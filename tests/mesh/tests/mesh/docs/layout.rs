@@ -11,7 +11,8 @@ const MAX_COLUMNS: usize = 100;
 fn markdown_files(directory: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
     for entry in fs::read_dir(directory).unwrap().map(Result::unwrap) {
-        let (path, name) = (entry.path(), entry.file_name().into_string().unwrap());
+        let path = entry.path();
+        let name = entry.file_name().into_string().unwrap();
         let is_skipped = ["target", "node_modules"].contains(&&*name) || name.starts_with('.');
         if entry.file_type().unwrap().is_dir() && !is_skipped {
             files.extend(markdown_files(&path));

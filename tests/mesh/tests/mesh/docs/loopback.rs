@@ -211,7 +211,8 @@ fn high_availability() {
     let commands = loopback_commands("docs/high-availability.md");
     let position =
         |start| commands.iter().position(|command| command.text.starts_with(start)).expect(start);
-    let (kill, drain) = (position("kill -9"), position("causeway gateways drain"));
+    let kill = position("kill -9");
+    let drain = position("causeway gateways drain");
     for (index, command) in commands.iter().enumerate() {
         if index == kill {
             assert_eq!(terminal.mesh.wait_voters("fra", 3).len(), 3);

@@ -59,7 +59,8 @@ impl Page {
 
     fn parse(text: &str) -> Self {
         let mut page = Self { commands: Vec::new(), files: Vec::new() };
-        let (mut lines, mut previous) = (text.lines(), "");
+        let mut lines = text.lines();
+        let mut previous = "";
         while let Some(line) = lines.next() {
             let runner = Runner::parse(std::mem::replace(&mut previous, line));
             let Some(language) = line.trim_start().strip_prefix("```") else {
@@ -86,7 +87,8 @@ fn parse_commands(block: &[&str], runner: Option<&Runner>) -> Vec<Command> {
     let mut commands: Vec<Command> = Vec::new();
     for &line in block {
         if let Some(text) = line.strip_prefix("$ ") {
-            let (text, runner) = (text.to_owned(), runner.cloned());
+            let text = text.to_owned();
+            let runner = runner.cloned();
             commands.push(Command { text, output: Vec::new(), runner });
             continue;
         }

@@ -135,7 +135,8 @@ impl Terminal {
 
     /// Replaces the documented directory and loopback addresses with this session's.
     fn localize(&mut self, text: &str) -> String {
-        let (mut localized, mut rest) = (String::new(), text);
+        let mut localized = String::new();
+        let mut rest = text;
         while let Some(start) = rest.find("127.0.") {
             let (before, address) = rest.split_at(start);
             let after = address.trim_start_matches(|c: char| c.is_ascii_digit() || c == '.');

@@ -51,7 +51,8 @@ fn a_cluster_refuses_a_member_for_itself() {
     let mesh = Mesh::new("refusal");
     let [iad, phx, lhr] = ServingCluster::start_all(&mesh, ["iad", "phx", "lhr"]);
     federate(&[&iad, &phx, &lhr]);
-    let (refused, unrelated) = (lhr.connect(&phx), lhr.connect(&iad));
+    let refused = lhr.connect(&phx);
+    let unrelated = lhr.connect(&iad);
     phx.run("link remove lhr").refused(&["causeway federation refuse lhr"]);
     phx.ok("federation refuse lhr");
     ended(&refused);
@@ -67,11 +68,13 @@ fn a_cluster_refuses_a_member_for_itself() {
 
 #[test]
 fn an_admitter_cannot_give_a_members_name_to_another_cluster() {
-    let (mesh, elsewhere) = (Mesh::new("same-name"), Mesh::new("same-name-other"));
+    let mesh = Mesh::new("same-name");
+    let elsewhere = Mesh::new("same-name-other");
     let [iad, phx, lhr] = ["iad", "phx", "lhr"].map(|name| OperatedCluster::start(&mesh, name));
     mesh.federate(&[&iad.cluster, &phx.cluster, &lhr.cluster]);
     let roots = phx.json("link show lhr")["roots"].clone();
-    let (rebuilt, token) = (OperatedCluster::start(&elsewhere, "lhr"), iad.ok("federation invite"));
+    let rebuilt = OperatedCluster::start(&elsewhere, "lhr");
+    let token = iad.ok("federation invite");
     rebuilt.join(&token, "").refused(&["already has the name lhr"]);
 
     iad.ok("federation remove lhr");

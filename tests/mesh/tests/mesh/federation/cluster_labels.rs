@@ -30,7 +30,8 @@ const DENY_DEV: &str = "{ action: allow }, { action: deny, from: [{ clusterSelec
 fn an_export_follows_label_changes_on_open_streams() {
     let mesh = Mesh::new("export-labels");
     let [iad, phx, lhr] = labelled(&mesh);
-    let (from_phx, from_lhr) = (phx.connect(&iad), lhr.connect(&iad));
+    let from_phx = phx.connect(&iad);
+    let from_lhr = lhr.connect(&iad);
     assert_eq!(iad.json("export app.iad -l env=prod")["selected"], serde_json::json!(["phx"]));
     ended(&from_lhr);
     lhr.run("federation label lhr env=prod").refused(&["admit"]);
@@ -55,7 +56,9 @@ fn an_export_follows_label_changes_on_open_streams() {
 fn a_policy_follows_label_changes_on_open_streams() {
     let mesh = Mesh::new("policy-labels");
     let [iad, phx, lhr] = labelled(&mesh);
-    let (local, from_phx, from_lhr) = (iad.connect(&iad), phx.connect(&iad), lhr.connect(&iad));
+    let local = iad.connect(&iad);
+    let from_phx = phx.connect(&iad);
+    let from_lhr = lhr.connect(&iad);
     apply_policy(&iad, "dry-run", DENY_DEV).ok();
     wait_until(SOON, "the dry run reports lhr", || {
         assert!(lhr.calls(&iad) && phx.calls(&iad));

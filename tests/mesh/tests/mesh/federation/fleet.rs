@@ -46,7 +46,8 @@ impl SplitFleet {
     }
 
     fn join_and_call(&self) {
-        let (size, began) = (self.clusters.len(), Instant::now());
+        let size = self.clusters.len();
+        let began = Instant::now();
         self.at(0).ok("federation create --existing-exports share");
         let token = self.at(0).ok(&format!("federation invite --uses {}", size - 1));
         for index in 1..size {
@@ -104,7 +105,8 @@ impl SplitFleet {
 
     fn remove_while_partitioned(&self) {
         let last = self.clusters.len() - 1;
-        let (cut_off, removed) = (&self.clusters[last - 1], &self.clusters[last]);
+        let cut_off = &self.clusters[last - 1];
+        let removed = &self.clusters[last];
         let stream = self.at(last).connect(cut_off);
         self.hosts.ip("remote", "link set cable down").unwrap();
         self.at(0).mesh.wait_member("c00", cut_off.name(), "down");

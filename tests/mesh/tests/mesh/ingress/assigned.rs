@@ -10,7 +10,8 @@ use std::net::TcpListener;
 #[test]
 fn the_policies_of_a_backend_without_a_sidecar_apply_also_after_a_gateway_restart() {
     let Some(mut edge) = Edge::new("ingress-assigned", "curl") else { return };
-    let (app, login) = (reflector(), Kubernetes::new("one"));
+    let app = reflector();
+    let login = Kubernetes::new("one");
     // It listens on all addresses. The kernel does not assign these ports to other tests.
     let port = (20_000..30_000).find(|port| TcpListener::bind(("0.0.0.0", *port)).is_ok()).unwrap();
     let spec = json!({

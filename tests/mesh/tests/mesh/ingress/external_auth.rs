@@ -11,7 +11,8 @@ const SERVER: &str = "protocol: HTTP, backendRef: { name: auth.shop, port: 80 },
 fn authorization_server() -> Service {
     Service::tcp(|mut tcp| {
         loop {
-            let (head, mut body) = (read_head(&mut tcp)?, String::new());
+            let head = read_head(&mut tcp)?;
+            let mut body = String::new();
             let header = |name: &str| head.lines().find_map(|line| line.strip_prefix(name));
             let length = header("content-length: ").map_or(0, |value| value.parse().unwrap());
             (&tcp).take(length).read_to_string(&mut body)?;
@@ -34,8 +35,10 @@ fn authorization_server() -> Service {
 fn check(name: &str, configure: fn(&Edge), more: fn(&Edge, &str)) {
     let Some(edge) = Edge::new(name, "curl") else { return };
     configure(&edge);
-    let (app, auth) = (reflector(), authorization_server());
-    let (web, mut server) = (edge.serve(WEB, &app), edge.serve("auth.shop:80", &auth));
+    let app = reflector();
+    let auth = authorization_server();
+    let web = edge.serve(WEB, &app);
+    let mut server = edge.serve("auth.shop:80", &auth);
     let listen = format!("{}:8081={WEB}", edge.ip);
     let _client = edge.mesh.sidecar(&edge.iad, "client").flag("--listen", &listen).start();
     let _ingress = edge.start(&[], "--http IP:8080=web.shop:80");

@@ -12,7 +12,8 @@ struct LoadLoop(Process);
 
 impl LoadLoop {
     fn start(edge: &Edge, name: &str, flags: &str) -> Self {
-        let (stop, ip) = (edge.pki.file("load", "stop"), edge.ip);
+        let stop = edge.pki.file("load", "stop");
+        let ip = edge.ip;
         let load = format!("h2load {flags} -c 4 -N 20 https://{ip}:8443/ | grep ^requests:");
         Self(Process::shell(
             edge.mesh.dir(),
@@ -46,7 +47,8 @@ fn start_loads(edge: &Edge) -> [LoadLoop; 2] {
 #[test]
 fn requests_move_to_another_cluster_when_the_local_backends_are_killed() {
     let Some(edge) = Edge::new("ingress-failover", "h2load") else { return };
-    let (mesh, phx) = (&edge.mesh, edge.mesh.cluster("phx").start());
+    let mesh = &edge.mesh;
+    let phx = edge.mesh.cluster("phx").start();
     mesh.link(&edge.iad, &phx);
     let [near, far] = ["near", "far"].map(Browser::site);
     // More than a request has attempts.
@@ -58,7 +60,8 @@ fn requests_move_to_another_cluster_when_the_local_backends_are_killed() {
     edge.certify("a.test", EC);
     let _ingress = edge.start(&["a.test"], FLAGS);
     assert_has(&edge.curl("https://a.test:8443"), &["\n\nnear"]);
-    let (loads, browser) = (start_loads(&edge), Browser::open(&edge));
+    let loads = start_loads(&edge);
+    let browser = Browser::open(&edge);
     browser.iter().for_each(|browser| browser.wait_for("near"));
     local.iter_mut().for_each(|sidecar| sidecar.process.kill());
     assert_has(&edge.curl("https://a.test:8443"), &["\n\nfar"]);
@@ -93,7 +96,8 @@ fn route_changes_a_new_certificate_and_a_restart_fail_no_request() {
     let _sidecars = [edge.serve(WEB, &apps[0]), edge.serve("new.shop:80", &apps[1])];
     edge.certify("a.test", EC);
     let mut ingress = edge.start(&["a.test"], FLAGS);
-    let (loads, changes) = (start_loads(&edge), if is_measured() { 1000 } else { 10 });
+    let loads = start_loads(&edge);
+    let changes = if is_measured() { 1000 } else { 10 };
     for backend in ["web", "new"].iter().cycle().take(changes) {
         let rule = format!("{{ backendRefs: [{{ name: {backend}.shop }}] }}");
         edge.set_rule(&rule);

@@ -103,7 +103,8 @@ impl Edge {
 
 /// Reads a message head, without reading ahead.
 pub(super) fn read_head(stream: &mut impl Read) -> io::Result<String> {
-    let (mut head, mut reader) = (String::new(), BufReader::with_capacity(1, stream));
+    let mut head = String::new();
+    let mut reader = BufReader::with_capacity(1, stream);
     while !head.ends_with("\r\n\r\n") {
         if reader.read_line(&mut head)? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());

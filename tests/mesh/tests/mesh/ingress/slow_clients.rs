@@ -112,8 +112,8 @@ fn slow_clients_use_bounded_memory_and_others_are_served() {
     // This needs more than the window that is left.
     std::fs::write(edge.mesh.path("body"), "x".repeat(window)).unwrap();
     assert!(edge.curl("-d @body https://a.test:8443").len() > window);
-    let (grown, open) =
-        (ingress.process.anonymous_pss().saturating_sub(before) >> 10, open_requests(&ingress));
+    let grown = ingress.process.anonymous_pss().saturating_sub(before) >> 10;
+    let open = open_requests(&ingress);
     let slowest = times.iter().max().unwrap();
     println!(
         "{count} slow clients, {open} open requests: {grown} KiB; curl took {slowest:?} at most"

@@ -30,7 +30,8 @@ pub(super) fn services_of(team: usize) -> Range<usize> {
 pub(super) fn counts(service: usize) -> TrafficCounts {
     let requests = if service == FAILING { 1 } else { 1000 + service as u64 % 100 };
     let failed_requests = if service == FAILING { 1 } else { [0, 0, 2][service % 3] };
-    let (bytes_to_server, bytes_to_client) = (200 * requests, 900 * requests);
+    let bytes_to_server = 200 * requests;
+    let bytes_to_client = 900 * requests;
     let mut counts = TrafficCounts { requests, failed_requests, ..TrafficCounts::default() };
     (counts.bytes_to_server, counts.bytes_to_client) = (bytes_to_server, bytes_to_client);
     if failed_requests > 0 {
@@ -49,7 +50,8 @@ pub(super) fn report(
     called: &[usize],
 ) -> [ToGateway; 2] {
     let row = |side, service: usize| {
-        let (peer_cluster, counts) = (Some(cluster.id), all[service].clone());
+        let peer_cluster = Some(cluster.id);
+        let counts = all[service].clone();
         let key =
             TrafficKey { side, service: name(service), caller: None, peer_cluster, endpoint: None };
         TrafficRow { key, counts }

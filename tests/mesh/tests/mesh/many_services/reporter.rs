@@ -48,7 +48,8 @@ impl ReportingSidecar {
         services: Vec<ServiceName>,
     ) -> Self {
         let endpoint = BootstrapEndpoint::bind(ip, &TransportSettings::default()).unwrap();
-        let (core, bundles) = (&token.core, BundleStore::new());
+        let core = &token.core;
+        let bundles = BundleStore::new();
         let open = async |rule, svid: Option<&SvidSource>, workload| {
             let tls = client_config(rule, &bundles, svid, alpn::CTL).unwrap();
             let dialing = endpoint.connect(gateway, core.cluster_id, NodeId::ANY, tls, "gateway");
@@ -59,7 +60,8 @@ impl ReportingSidecar {
             session.send(Hello { version: VersionInfo::current(), workload }).await;
             (session, FrameReader::new(receive))
         };
-        let (roots, trust_domain) = (vec![core.root_fingerprint], core.trust_domain.clone());
+        let roots = vec![core.root_fingerprint];
+        let trust_domain = core.trust_domain.clone();
         let (mut session, mut reader) =
             open(ServerRule::Pinned { roots, trust_domain }, None, None).await;
         let key = KeyPair::generate().unwrap();
@@ -107,7 +109,8 @@ fn registration(services: Vec<ServiceName>) -> Register {
 
 async fn probe(ip: IpAddr, gateway: SocketAddr, cluster: ClusterId, attached: Attached) {
     let socket = UdpSocket::bind((ip, 0)).await.unwrap();
-    let (mut cookie, mut bytes) = ([0; 16], [0; PROBE_LEN]);
+    let mut cookie = [0; 16];
+    let mut bytes = [0; PROBE_LEN];
     for seq in 1.. {
         let probe = Probe {
             scope: ProbeScope::Workload,

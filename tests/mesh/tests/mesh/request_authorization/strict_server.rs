@@ -44,7 +44,8 @@ impl RequestLog {
     }
 
     fn serve(&self, stream: TcpStream) -> io::Result<()> {
-        let (mut reader, mut writer) = (BufReader::new(stream.try_clone()?), stream);
+        let mut reader = BufReader::new(stream.try_clone()?);
+        let mut writer = stream;
         loop {
             let mut request = Request { head: lines(&mut reader)?, trailers: Vec::new() };
             if request.head.is_empty() {

@@ -36,7 +36,9 @@ fn unavailable_grpc_server() -> Service {
 
 #[test]
 fn both_sides_log_a_failure_with_one_trace_id_and_leave_the_headers_alone() {
-    let (mesh, app, grpc) = (Mesh::new("log-fields"), Web::start("a"), unavailable_grpc_server());
+    let mesh = Mesh::new("log-fields");
+    let app = Web::start("a");
+    let grpc = unavailable_grpc_server();
     let iad = mesh.cluster("iad").start();
     let token = mesh.ok(&["token", "create", "--service", "orders.shop", "--context", "iad"]);
     let server = mesh.sidecar(&iad, "orders").token(&token).serve("orders.shop:80", app.addr());
@@ -77,7 +79,9 @@ fn both_sides_log_a_failure_with_one_trace_id_and_leave_the_headers_alone() {
 
 #[test]
 fn hedges_and_mirrors_are_logged_but_are_not_counted_as_requests() {
-    let (mesh, app, copies) = (Mesh::new("hedge-counts"), Web::start("a"), Web::start("b"));
+    let mesh = Mesh::new("hedge-counts");
+    let app = Web::start("a");
+    let copies = Web::start("b");
     let iad = mesh.cluster("iad").start();
     let _server = mesh.sidecar(&iad, "orders").serve("orders.shop:80", app.addr()).start();
     let _copies = mesh.sidecar(&iad, "copies").serve("copies.shop:80", copies.addr()).start();
@@ -98,7 +102,8 @@ fn hedges_and_mirrors_are_logged_but_are_not_counted_as_requests() {
 
 #[test]
 fn the_format_and_the_sampling_can_be_chosen() {
-    let (mesh, app) = (Mesh::new("log-formats"), Web::start("a"));
+    let mesh = Mesh::new("log-formats");
+    let app = Web::start("a");
     let iad = mesh.cluster("iad").start();
     let server = mesh.sidecar(&iad, "orders").serve("orders.shop:80", app.addr());
     let server = server.flag("--access-log-format", "text").start();
@@ -119,7 +124,9 @@ fn the_format_and_the_sampling_can_be_chosen() {
 
 #[test]
 fn a_full_pipe_drops_lines_and_delays_no_request() {
-    let (mesh, app, ip) = (Mesh::new("full-pipe"), Web::start("a"), loopback());
+    let mesh = Mesh::new("full-pipe");
+    let app = Web::start("a");
+    let ip = loopback();
     let iad = mesh.cluster("iad").start();
     let _server = mesh.sidecar(&iad, "orders").serve("orders.shop:80", app.addr()).start();
     mknodat(CWD, mesh.path("pipe"), FileType::Fifo, Mode::RWXU, 0).unwrap();
@@ -131,7 +138,8 @@ fn a_full_pipe_drops_lines_and_delays_no_request() {
          --listen {ip}:8080=orders.shop:80 2>pipe"
     );
     let mut web = Process::shell(mesh.dir(), "web", &line);
-    let (listen, telemetry) = ((ip, 8080).into(), (ip, 7446).into());
+    let listen = (ip, 8080).into();
+    let telemetry = (ip, 7446).into();
     wait_until(SOON, "the sidecar is ready", || {
         web.assert_running();
         get(telemetry, "/ready").is_ok_and(|response| response.status == 200)

@@ -23,7 +23,8 @@ struct OtelCollector {
 
 impl OtelCollector {
     fn start(mesh: &Mesh, binary: &str, protocol: &str) -> Self {
-        let (ip, spans) = (loopback(), mesh.path("spans.json"));
+        let ip = loopback();
+        let spans = mesh.path("spans.json");
         let [otlp, prometheus] = [4318, 8889].map(|port| SocketAddr::from((ip, port)));
         let receiver = protocol.trim_end_matches("/protobuf");
         let config = json!({
@@ -86,13 +87,15 @@ fn export_with(protocol: &str) {
         let why = "set CAUSEWAY_COLLECTOR to the output of tests/monitoring/collector";
         return skip("request_records::collector", why);
     };
-    let (mesh, app) = (Mesh::new("collector"), Web::start("phx"));
+    let mesh = Mesh::new("collector");
+    let app = Web::start("phx");
     let collector = OtelCollector::start(&mesh, &binary, protocol);
     let cluster = |name| {
         let cluster = mesh.cluster(name).flag("--otlp-endpoint", &collector.url);
         cluster.flag("--otlp-interval", "1s").flag("--otlp-protocol", protocol).start()
     };
-    let (iad, phx) = (cluster("iad"), cluster("phx"));
+    let iad = cluster("iad");
+    let phx = cluster("phx");
     mesh.link(&iad, &phx);
     let start = |sidecar: SidecarBuilder| {
         let sidecar =

@@ -46,7 +46,8 @@ impl SpanReceiver {
     pub(super) fn answering(answer: Vec<u8>) -> Self {
         let heads = Arc::<Mutex<Vec<Vec<String>>>>::default();
         let spans = Arc::<Mutex<Vec<ReceivedSpan>>>::default();
-        let (all, all_heads) = (Arc::clone(&spans), Arc::clone(&heads));
+        let all = Arc::clone(&spans);
+        let all_heads = Arc::clone(&heads);
         let service = Service::tcp(move |stream| {
             let mut reader = BufReader::new(&stream);
             while let Some((head, body)) = read_message(&mut reader)? {

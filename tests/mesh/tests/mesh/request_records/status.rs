@@ -13,7 +13,8 @@ fn wait_problems(sidecar: &Sidecar, reason: &str, count: f64) {
 
 #[test]
 fn a_wrong_port_is_a_problem_until_the_application_listens() {
-    let (mesh, addr) = (Mesh::new("wrong-port"), SocketAddr::from((loopback(), 9000)));
+    let mesh = Mesh::new("wrong-port");
+    let addr = SocketAddr::from((loopback(), 9000));
     let iad = mesh.cluster("iad").start();
     let server = mesh.sidecar(&iad, "orders").serve("orders.shop:80", addr).start();
     wait_problems(&server, "wrong-local-port", 1.0);
@@ -34,13 +35,15 @@ fn a_wrong_port_is_a_problem_until_the_application_listens() {
 
 #[test]
 fn a_dns_upstream_that_forwards_back_is_a_problem() {
-    let (mesh, own) = (Mesh::new("dns-problem"), SocketAddr::from((loopback(), 15053)));
+    let mesh = Mesh::new("dns-problem");
+    let own = SocketAddr::from((loopback(), 15053));
     let iad = mesh.cluster("iad").start();
     let upstream = UdpSocket::bind((loopback(), 0)).unwrap();
     let builder = mesh.sidecar(&iad, "web").names(own, upstream.local_addr().unwrap());
     upstream.set_read_timeout(Some(SOON)).unwrap();
     std::thread::spawn(move || {
-        let (mut buffer, mut asker) = ([0; 1500], own);
+        let mut buffer = [0; 1500];
+        let mut asker = own;
         while let Ok((length, from)) = upstream.recv_from(&mut buffer) {
             let to = if from == own { asker } else { own };
             asker = if from == own { asker } else { from };

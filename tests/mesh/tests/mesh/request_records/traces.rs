@@ -27,7 +27,9 @@ fn assert_attributes(span: &ReceivedSpan, expected: &[(&str, &str)]) {
 
 #[test]
 fn a_request_across_regions_is_one_nested_trace_with_two_log_lines() {
-    let (mesh, receiver, app) = (Mesh::new("traces"), SpanReceiver::start(), Web::start("phx"));
+    let mesh = Mesh::new("traces");
+    let receiver = SpanReceiver::start();
+    let app = Web::start("phx");
     let (iad, phx) = mesh.pair(1);
     let start = |sidecar: SidecarBuilder| {
         let sidecar = sidecar.flag("--otlp-endpoint", &receiver.url());
@@ -42,8 +44,8 @@ fn a_request_across_regions_is_one_nested_trace_with_two_log_lines() {
     let parent = format!("00-{TRACE}-{CALLER}-03");
     let answer = client.ask("GET /steady?a=b", &[("traceparent", &parent), ("tracestate", "k=v")]);
     let [outer, inner] = receiver.wait_pair("/steady");
-    let ([trace, outer_id, outer_parent], [same, inner_id, inner_parent]) =
-        (outer.ids(), inner.ids());
+    let [trace, outer_id, outer_parent] = outer.ids();
+    let [same, inner_id, inner_parent] = inner.ids();
     assert_eq!([&trace, &same, &outer_parent, &inner_parent], [TRACE, TRACE, CALLER, &outer_id]);
     assert_eq!(received(&answer, "traceparent"), Some(format!("00-{TRACE}-{inner_id}-03")));
     assert_eq!(received(&answer, "tracestate").as_deref(), Some("k=v"));
@@ -74,7 +76,9 @@ fn a_request_across_regions_is_one_nested_trace_with_two_log_lines() {
 
 #[test]
 fn failed_and_slow_requests_are_exported_without_being_sampled() {
-    let (mesh, receiver, app) = (Mesh::new("kept-spans"), SpanReceiver::start(), Web::start("a"));
+    let mesh = Mesh::new("kept-spans");
+    let receiver = SpanReceiver::start();
+    let app = Web::start("a");
     let iad = mesh.cluster("iad").start();
     let start = |sidecar: SidecarBuilder, slow| {
         let sidecar = sidecar.flag("--otlp-endpoint", &receiver.url());
@@ -117,7 +121,8 @@ fn both_signals_send_the_environments_headers_and_report_rejections() {
     let partial_success = Some(ExportTracePartialSuccess { rejected_spans: 1, error_message });
     let receiver =
         SpanReceiver::answering(ExportTraceServiceResponse { partial_success }.encode_to_vec());
-    let (mesh, app) = (Mesh::new("rejected-spans"), Web::start("a"));
+    let mesh = Mesh::new("rejected-spans");
+    let app = Web::start("a");
     let iad = mesh.cluster("iad").start();
     let _server = mesh.sidecar(&iad, "orders").serve("orders.shop:80", app.addr()).start();
     let mesh = mesh.with_env("OTEL_EXPORTER_OTLP_HEADERS", "key=a%20b,tenant=other,hunter2");

@@ -55,7 +55,8 @@ fn serve(mut client: TcpStream) -> io::Result<()> {
 #[test]
 fn gateways_and_sidecars_connect_through_a_proxy() {
     let Some(firewall) = network("through_a_proxy", "udp, tcp") else { return };
-    let (mesh, service) = (Mesh::new("proxy"), Service::echo());
+    let mesh = Mesh::new("proxy");
+    let service = Service::echo();
     let proxied = mesh.with_env("HTTPS_PROXY", &format!("http://me:secret@{}", start_proxy()));
     let iad = mesh.cluster("iad").at(&[OUTSIDE]).flag("--tcp-listen", "10.9.0.1:443").start();
     let phx = proxied.cluster("phx").at(&[INSIDE]).start();
@@ -72,7 +73,8 @@ fn gateways_and_sidecars_connect_through_a_proxy() {
 #[test]
 fn diagnose_names_a_proxy_that_fails_later() {
     let Some(firewall) = network("proxy_fails_later", "udp, tcp") else { return };
-    let (mesh, proxy) = (Mesh::new("proxy-later"), start_proxy());
+    let mesh = Mesh::new("proxy-later");
+    let proxy = start_proxy();
     let proxied = mesh.with_env("HTTPS_PROXY", &format!("http://me:secret@{proxy}"));
     let iad = mesh.cluster("iad").at(&[OUTSIDE]).flag("--tcp-listen", "10.9.0.1:443").start();
     let phx = proxied.cluster("phx").at(&[INSIDE]).start();
@@ -101,11 +103,13 @@ fn an_unusable_proxy_does_not_affect_direct_connections() {
 fn link_accept_and_the_log_say_why_the_proxy_failed() {
     let Some(firewall) = network("proxy_failed", "udp, tcp") else { return };
     firewall.drop_packets("tcp dport 3128");
-    let (mesh, proxy) = (Mesh::new("proxy-errors"), start_proxy());
+    let mesh = Mesh::new("proxy-errors");
+    let proxy = start_proxy();
     let _iad = mesh.cluster("iad").at(&[OUTSIDE]).start();
     let token = mesh.ok(&["link", "invite", "--context", "iad"]);
     let check = |host: u8, url: &str, text: &str| {
-        let (name, ip) = (format!("inside{host}"), Ipv4Addr::new(10, 9, 1, host));
+        let name = format!("inside{host}");
+        let ip = Ipv4Addr::new(10, 9, 1, host);
         let cluster = mesh.with_env("https_proxy", url).cluster(&name).at(&[ip]).start();
         for _ in 0..2 {
             let accept = mesh.run(&["link", "accept", &token, "--context", &name]);

@@ -63,7 +63,8 @@ fn only_the_user_can_read_and_nobody_can_write() {
         assert!(page.contains(part), "{part} is not in {page}");
     }
 
-    let (own, host) = (&visitor.headers, format!("host: {}\r\n", visitor.address));
+    let own = &visitor.headers;
+    let host = format!("host: {}\r\n", visitor.address);
     let other_host = own.replace("host: 127.0.0.1", "host: 127.0.0.1.example.org");
     let other_site = format!("{own}origin: http://127.0.0.1:1\r\nsec-fetch-site: same-site\r\n");
     let wrong_cookie = format!("{}0\r\n", own.trim_end());
@@ -119,7 +120,8 @@ fn the_next_gateway_of_the_context_takes_over() {
 fn forward_to(admin: SocketAddr) -> Service {
     Service::tcp(move |mut client| {
         let mut gateway = TcpStream::connect(admin)?;
-        let (mut from, mut to) = (client.try_clone()?, gateway.try_clone()?);
+        let mut from = client.try_clone()?;
+        let mut to = gateway.try_clone()?;
         std::thread::spawn(move || std::io::copy(&mut from, &mut to));
         let _ = std::io::copy(&mut gateway, &mut client);
         client.shutdown(Shutdown::Both)

@@ -20,7 +20,8 @@ pub(crate) fn outcome(ran: &CommandOutput) -> String {
     let field = Regex::new(r"^([ <*]*:?)([A-Za-z0-9_-]+): (.*)$").expect("a pattern");
     // The HTTP version is per hop.
     let status = Regex::new(r"^( *)HTTP/1\.[01] ").expect("a pattern");
-    let (mut lines, mut fields) = (Vec::new(), Vec::new());
+    let mut lines = Vec::new();
+    let mut fields = Vec::new();
     for line in said.replace('\r', "").lines() {
         let Some(parts) = field.captures(line) else {
             // Header order and the case of header names are not significant (RFC 9110 section 5).

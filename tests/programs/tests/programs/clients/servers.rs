@@ -129,7 +129,8 @@ impl Servers {
                 "opaque" => &["/opaque"],
                 other => panic!("{}: there are no ports of kind {other}", server.name),
             };
-            let (name, port) = (server.name_of(kind), server.port);
+            let name = server.name_of(kind);
+            let port = server.port;
             protocols
                 .iter()
                 .flat_map(|protocol| {

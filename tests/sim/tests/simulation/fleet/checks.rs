@@ -24,7 +24,8 @@ pub(super) fn check_safety(site: &mut Site, history: &FleetHistory) -> Verdict {
     let own = &site.facts.name;
     require!(!history.forged.iter().any(|id| site.holds(*id)), "authority: {own} took a forgery");
     for member in federation.roster.all_members() {
-        let (id, name) = (member.id, &member.cluster.name);
+        let id = member.id;
+        let name = &member.cluster.name;
         if !member.is_current() {
             site.ended.insert(id);
             continue;
@@ -41,10 +42,12 @@ pub(super) fn check_safety(site: &mut Site, history: &FleetHistory) -> Verdict {
 }
 
 fn check_links(site: &Site) -> Verdict {
-    let (own, catalog) = (&site.facts.name, &site.catalog);
+    let own = &site.facts.name;
+    let catalog = &site.catalog;
     let [old, prod] = [OLD_SERVICE, PROD_SERVICE].map(|n| catalog.export_of(&facts::service(n)));
     for link in catalog.links() {
-        let (id, name) = (link.member.unwrap(), &link.peer.name);
+        let id = link.member.unwrap();
+        let name = &link.peer.name;
         let has_ended = site.ended.contains(&id) || site.ended.contains(&site.id);
         require!(!has_ended, "removal: {own} is still linked with {name}");
         require!(!site.refused.contains(&site_of(id)), "refusal: {own} is linked with {name}");
@@ -74,7 +77,8 @@ pub(super) fn check_convergence(fleet: &mut SimulatedFleet) -> Verdict {
     current.retain(|site| !contested.contains(site) && !sites[*site].is_destroyed);
     for site in current.iter().map(|site| &sites[*site]) {
         for (id, state) in &expected {
-            let (own, other) = (site.index, site_of(*id));
+            let own = site.index;
+            let other = site_of(*id);
             require!(
                 is_as_expected(site, &sites[WITNESS], *id, state),
                 "convergence: c{own} should see c{other} as {state:?}, but has {:?}",

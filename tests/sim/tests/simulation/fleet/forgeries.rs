@@ -39,7 +39,8 @@ pub(super) fn send(fleet: &mut SimulatedFleet) -> Option<()> {
 }
 
 fn forge(rng: &mut Rng, signer: &Site, victim: &Site, authority: StatementId) -> StatementBody {
-    let (labels, keeps) = (new_labels(rng), DecisionIds::default());
+    let labels = new_labels(rng);
+    let keeps = DecisionIds::default();
     let decide = |member, decision| StatementBody::Decide { authority, member, decision };
     match rng.below(7) {
         0 => decide(signer.id, MemberDecision::Relabel { version: 1 + rng.below(3), labels }),
@@ -55,11 +56,13 @@ fn forge(rng: &mut Rng, signer: &Site, victim: &Site, authority: StatementId) ->
             decide(MemberId { incarnation: rng.next(), ..signer.id }, admit)
         }
         5 => {
-            let (name, cluster) = (signer.roster().name().clone(), signer.facts.clone());
+            let name = signer.roster().name().clone();
+            let cluster = signer.facts.clone();
             StatementBody::Found { name, cluster, labels }
         }
         _ => {
-            let (roots, revision) = (vec![signer.root()], Revision(u64::MAX));
+            let roots = vec![signer.root()];
+            let revision = Revision(u64::MAX);
             StatementBody::Profile(MemberProfile { roots, revision, ..victim.profile() })
         }
     }

@@ -78,7 +78,9 @@ impl FleetHistory {
         kind: ActKind,
         author_knows: impl Fn(StatementId) -> bool,
     ) {
-        let (is_contested, is_replaced, races) = (false, false, Vec::new());
+        let is_contested = false;
+        let is_replaced = false;
+        let races = Vec::new();
         let mut new = OperatorAct { id, author, subject, kind, is_contested, races, is_replaced };
         let position = self.acts.len();
         for (at, old) in self.acts.iter_mut().enumerate() {

@@ -32,8 +32,10 @@ pub(super) fn pick_site(fleet: &mut SimulatedFleet, is: impl Fn(&Site) -> bool) 
 }
 
 pub(super) fn found(fleet: &mut SimulatedFleet) {
-    let (signer, labels) = (fleet.sites[FOUNDER].id, new_labels(&mut fleet.rng));
-    let (name, cluster) = ("fleet".parse().unwrap(), facts::cluster(FOUNDER));
+    let signer = fleet.sites[FOUNDER].id;
+    let labels = new_labels(&mut fleet.rng);
+    let name = "fleet".parse().unwrap();
+    let cluster = facts::cluster(FOUNDER);
     let body = StatementBody::Found { name, cluster, labels: labels.clone() };
     let founding =
         sign(Statement { federation: StatementId::default(), signer, nonce: 0, at: 1, body });
@@ -56,7 +58,8 @@ pub(super) fn join(fleet: &mut SimulatedFleet, joiner: usize) -> Option<()> {
     fleet.network.disconnect(joiner);
     fleet.sites[joiner].partition = fleet.sites[admitter].partition;
     fleet.sites[joiner].id.incarnation += 1;
-    let (id, labels) = (fleet.sites[joiner].id, new_labels(&mut fleet.rng));
+    let id = fleet.sites[joiner].id;
+    let labels = new_labels(&mut fleet.rng);
     decide(fleet, admitter, id, ActKind::Admit(labels));
     let profile = StatementBody::Profile(fleet.sites[joiner].profile());
     let profile = sign(fleet.sites[admitter].roster().draft(id, 1, profile));
@@ -127,7 +130,8 @@ pub(super) fn act(fleet: &mut SimulatedFleet) {
 }
 
 fn act_as_admitter(fleet: &mut SimulatedFleet) -> Option<()> {
-    let (author, only_admitters) = (pick_site(fleet, Site::is_admitter)?, fleet.rng.percent(15));
+    let author = pick_site(fleet, Site::is_admitter)?;
+    let only_admitters = fleet.rng.percent(15);
     let subjects = fleet.sites[author].roster().members().filter(|member| {
         ![author, WITNESS].contains(&site_of(member.id))
             && (member.is_admitter() || !only_admitters)
@@ -157,7 +161,8 @@ fn act_as_member(fleet: &mut SimulatedFleet) -> Option<()> {
         }
         1..4 => {
             let accepted = site.refused.pop_first();
-            let (cluster, refused) = (facts::name(accepted.unwrap_or(other)), accepted.is_none());
+            let cluster = facts::name(accepted.unwrap_or(other));
+            let refused = accepted.is_none();
             site.refused.extend(refused.then_some(other));
             site.apply(RefuseMember { cluster, refused });
             publish_profile(site);

@@ -41,7 +41,8 @@ fn check_digests(world: &World, here: usize, there: usize, peer: &Peer, whom: &s
     if verdicts.len() != PER_CLUSTER
         || verdicts.iter().any(|verdict| **verdict != DigestAction::InSync)
     {
-        let (held, capped) = (peer.imports.len(), peer.imports.is_over_cap());
+        let held = peer.imports.len();
+        let capped = peer.imports.is_over_cap();
         return Err(broken(format!(
             "{whom}: the last digests came to {:?}; {held} held, over the cap: {capped}",
             peer.verdicts

@@ -17,7 +17,8 @@ fn check_services(world: &World) -> Verdict {
             let mut offers = peer.imports.imports().map(|import| import.summary());
             let ghost = offers.find(|offer| !truth.contains_key(&offer.handle));
             if let Some(ghost) = ghost {
-                let (name, there) = (&ghost.name, &world.clusters[*cluster].name);
+                let name = &ghost.name;
+                let there = &world.clusters[*cluster].name;
                 let what = format!(
                     "gateway {} imports {name}, which {there} does not export",
                     gateway.node

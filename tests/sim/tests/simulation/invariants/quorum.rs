@@ -9,7 +9,8 @@ use crate::world::World;
 pub(crate) fn check(world: &World, writes: &[WriteId]) -> Verdict {
     let mut writes = writes.iter().map(|id| &world.oracle.writes[*id]);
     writes.find(|write| write.known != Known::Acknowledged).map_or(Ok(()), |write| {
-        let (cluster, name) = (write.cluster, write.command.body.name());
+        let cluster = write.cluster;
+        let name = write.command.body.name();
         let what = format!("a majority of cluster {cluster} does not accept {name}");
         Err(Violation::new(Invariant::QuorumCanDoEverything, what))
     })

@@ -34,7 +34,8 @@ pub(crate) fn check_settled(world: &World) -> Verdict {
         let reference = &world.oracle.clusters[watcher.cluster].reference;
         let is_there = reference.services().map(|service| &service.name);
         if watcher.revision != reference.revision() || !is_there.eq(&watcher.services) {
-            let (at, truth) = (watcher.revision, reference.revision());
+            let at = watcher.revision;
+            let truth = reference.revision();
             let what = format!(
                 "watcher {number} is at {at} of {truth} after healing and knows {:?}",
                 watcher.services

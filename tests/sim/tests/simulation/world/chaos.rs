@@ -23,7 +23,8 @@ impl World {
                 self.fail_disk(at);
             }
             90..92 => {
-                let (a, b) = (self.any_cluster(), self.any_cluster());
+                let a = self.any_cluster();
+                let b = self.any_cluster();
                 if a != b {
                     self.change_link(a, b);
                 }
@@ -43,7 +44,8 @@ impl World {
 
     fn disturb_workloads(&mut self) {
         let ids: Vec<WorkloadId> = self.workloads.keys().copied().collect();
-        let (what, id) = (self.rng.below(10), self.rng.pick(&ids));
+        let what = self.rng.below(10);
+        let id = self.rng.pick(&ids);
         match (what, id) {
             (3..5, Some(id)) => self.die(id, false),
             (5, Some(id)) => self.die(id, true),
@@ -93,7 +95,8 @@ impl World {
         for _ in 0..2 {
             let body =
                 causeway_catalog::RemoveService { name: super::facts::service(self.rng.below(9)) };
-            let (clock, until) = (self.wall_secs(leader), self.now + Duration::from_secs(2));
+            let clock = self.wall_secs(leader);
+            let until = self.now + Duration::from_secs(2);
             let write = self.oracle.asked(cluster, clock, body, until);
             self.later(Duration::from_millis(1), super::Arrival::Proposed { write, at: leader });
         }
@@ -108,8 +111,10 @@ impl World {
     }
 
     fn partition(&mut self) {
-        let (a, b) = (self.any_gateway(), self.any_gateway());
-        let (x, y) = (self.any_cluster(), self.any_cluster());
+        let a = self.any_gateway();
+        let b = self.any_gateway();
+        let x = self.any_cluster();
+        let y = self.any_cluster();
         match self.rng.below(5) {
             _ if a == b => {}
             0 | 1 => self.net.block(a, b),
@@ -148,7 +153,8 @@ impl World {
             _ => {
                 let blocked: Vec<(Addr, Addr)> = self.net.blocked().collect();
                 let Some((from, to)) = self.rng.pick(&blocked) else { return };
-                let (x, y) = (self.gateways[from].cluster, self.gateways[to].cluster);
+                let x = self.gateways[from].cluster;
+                let y = self.gateways[to].cluster;
                 for (a, b) in blocked {
                     let between = [self.gateways[a].cluster, self.gateways[b].cluster];
                     if between == [x, y] || between == [y, x] {

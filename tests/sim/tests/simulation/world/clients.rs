@@ -26,7 +26,8 @@ impl World {
         let works: Vec<Addr> =
             self.members(cluster).filter(|at| self.gateways[*at].runs()).collect();
         let at = self.rng.pick(&works)?;
-        let (clock, until) = (self.wall_secs(at), self.now + PATIENCE);
+        let clock = self.wall_secs(at);
+        let until = self.now + PATIENCE;
         let write = self.oracle.asked(cluster, clock, body, until);
         self.trace(|| {
             format!("write {write} at gateway {at}: {:?}", self.oracle.writes[write].command.body)
@@ -101,7 +102,8 @@ impl World {
     }
 
     fn some_token(&mut self, cluster: usize) -> CommandBody {
-        let (number, service) = (self.number() + 1000, self.rng.below(facts::SERVICES));
+        let number = self.number() + 1000;
+        let service = self.rng.below(facts::SERVICES);
         // Some tokens expire during the run. With a wrong clock, some are expired on arrival.
         let life = self.rng.below(400);
         let expires_at = self.wall_secs(cluster * super::PER_CLUSTER) + life;
@@ -152,7 +154,9 @@ impl World {
         let link = self.oracle.clusters[cluster].reference.link(&facts::name(peer));
         let peer_revision =
             Revision(link.map_or(0, |link| link.peer_revision.0) + self.rng.below(3));
-        let (cluster, revoked, paused) = (facts::name(peer), Vec::new(), false);
+        let cluster = facts::name(peer);
+        let revoked = Vec::new();
+        let paused = false;
         UpdateLinkPeer { cluster, gateways, roots, peer_revision, revoked, paused }.into()
     }
 

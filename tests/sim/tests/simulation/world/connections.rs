@@ -105,11 +105,13 @@ impl World {
     pub(crate) fn step_conns(&mut self) {
         for conn in 0..self.conns.len() {
             for side in [0, 1] {
-                let (end, other) = (&self.conns[conn].ends[side], &self.conns[conn].ends[1 - side]);
+                let end = &self.conns[conn].ends[side];
+                let other = &self.conns[conn].ends[1 - side];
                 if !end.open {
                     continue;
                 }
-                let (at, from) = (end.addr, other.addr);
+                let at = end.addr;
+                let from = other.addr;
                 if self.process_id(at) != Some(end.process) {
                     self.conns[conn].ends[side].open = false;
                     continue;
@@ -147,7 +149,8 @@ impl World {
             return;
         }
         if end.heard + IDLE <= now {
-            let (at, from) = (end.addr, self.conns[conn].ends[1 - side].addr);
+            let at = end.addr;
+            let from = self.conns[conn].ends[1 - side].addr;
             if !self.net.is_open(from, at) && self.net.is_open(at, from) {
                 self.seen.note(Sometimes::OneWayPartition);
             }

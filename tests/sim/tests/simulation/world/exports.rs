@@ -91,7 +91,8 @@ fn summary_of<'a>(
     service: &ServiceRecord,
     rows: impl Iterator<Item = &'a WorkloadRow>,
 ) -> ExportSummary {
-    let (mut healthy, mut total) = (0, 0);
+    let mut healthy = 0;
+    let mut total = 0;
     let mut localities: BTreeMap<Locality, u32> = BTreeMap::new();
     for row in rows {
         total += 1;

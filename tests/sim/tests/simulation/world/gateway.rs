@@ -91,7 +91,9 @@ impl World {
         if self.gateways[at].process.is_some() {
             return;
         }
-        let (id, wall, now) = (self.number(), self.wall_ms(at), self.now);
+        let id = self.number();
+        let wall = self.wall_ms(at);
+        let now = self.now;
         let gateway = &mut self.gateways[at];
         // The last incarnation is stored on disk, because the clock may have been set back.
         let incarnation = wall.max(gateway.last_incarnation + 1);

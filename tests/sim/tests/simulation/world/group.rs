@@ -174,7 +174,8 @@ impl World {
 
     /// Whether the leader `at` may propose `command`.
     fn is_supported(&self, at: Addr, command: &CommandBody) -> bool {
-        let (gateway, number) = (&self.gateways[at], command.required_number());
+        let gateway = &self.gateways[at];
+        let number = command.required_number();
         let followers = &gateway.process.as_ref().unwrap().member.followers;
         let members = followers.iter().map(|(other, follower)| {
             let waits = self.seeded_bug == SeededBug::WaitForAbsent;
@@ -196,7 +197,8 @@ impl World {
 
     /// Schedules a sync of the current log.
     fn sync(&mut self, at: Addr) {
-        let (process, upto) = (self.process_id(at).unwrap(), self.gateways[at].disk.log.len());
+        let process = self.process_id(at).unwrap();
+        let upto = self.gateways[at].disk.log.len();
         let slow = self.slow_disks && self.rng.percent(70) || self.rng.percent(3);
         let delay = if slow { self.rng.ms(50, 500) } else { self.rng.ms(1, 10) };
         self.later(delay, super::Arrival::Synced { at, process, upto });
@@ -210,7 +212,8 @@ impl World {
         let member = &gateway.process.as_ref().unwrap().member;
         gateway.disk.synced = gateway.disk.synced.max(upto.min(gateway.disk.log.len()));
         gateway.disk.committed = member.commit.min(gateway.disk.synced);
-        let (leads, leader) = (member.leads, member.leader);
+        let leads = member.leads;
+        let leader = member.leader;
         if leads {
             self.count(at);
         } else if let Some(leader) = leader {

@@ -52,7 +52,8 @@ impl World {
     }
 
     pub(crate) fn link_opened(&mut self, conn: usize, side: usize) {
-        let (now, (at, node, cluster)) = (self.now, self.ends(conn, side));
+        let now = self.now;
+        let (at, node, cluster) = self.ends(conn, side);
         let Some(peer) = self.process(at).peers.get_mut(&cluster) else { return };
         if let Ok(have) = peer.imports.handle_open(now, node) {
             self.send(conn, side, Frame::Hello(have));
@@ -60,7 +61,8 @@ impl World {
     }
 
     pub(crate) fn link_closed(&mut self, conn: usize, side: usize) {
-        let (now, (at, node, cluster)) = (self.now, self.ends(conn, side));
+        let now = self.now;
+        let (at, node, cluster) = self.ends(conn, side);
         let process = self.gateways[at].process.as_mut().unwrap();
         if let Some(peer) = process.peers.get_mut(&cluster) {
             let change = peer.imports.handle_closed(now, node);
@@ -83,7 +85,8 @@ impl World {
     }
 
     pub(crate) fn link_heard(&mut self, conn: usize, side: usize, frame: Frame) {
-        let (now, (at, _, cluster)) = (self.now, self.ends(conn, side));
+        let now = self.now;
+        let (at, _, cluster) = self.ends(conn, side);
         let process = self.gateways[at].process.as_mut().unwrap();
         let Some(peer) = process.peers.get_mut(&cluster) else { return };
         let change = peer.imports.handle_activity(now);
@@ -122,7 +125,8 @@ impl World {
     }
 
     fn heard_exports(&mut self, conn: usize, side: usize, exports: Exports) {
-        let (now, (at, node, cluster)) = (self.now, self.ends(conn, side));
+        let now = self.now;
+        let (at, node, cluster) = self.ends(conn, side);
         let process = self.gateways[at].process.as_mut().unwrap();
         let peer = process.peers.get_mut(&cluster).unwrap();
         match peer.imports.handle_exports(now, node, exports) {
@@ -136,7 +140,8 @@ impl World {
         if self.seeded_bug == SeededBug::ForgetDigest {
             return;
         }
-        let (now, (at, node, cluster)) = (self.now, self.ends(conn, side));
+        let now = self.now;
+        let (at, node, cluster) = self.ends(conn, side);
         let process = self.gateways[at].process.as_mut().unwrap();
         let peer = process.peers.get_mut(&cluster).unwrap();
         let said = peer.imports.handle_digest(now, node, digest, SnapshotFetch::Allowed);

@@ -9,13 +9,15 @@ use causeway_presence::PresenceMessage;
 impl World {
     pub(crate) fn sibling_opened(&mut self, conn: usize, side: usize) {
         let [at, peer] = [side, 1 - side].map(|side| self.conn(conn).ends[side].addr);
-        let (now, node) = (self.now, self.gateways[peer].node);
+        let now = self.now;
+        let node = self.gateways[peer].node;
         self.process(at).presence.handle_peer_up(now, node);
     }
 
     pub(crate) fn sibling_closed(&mut self, conn: usize, side: usize) {
         let [at, peer] = [side, 1 - side].map(|side| self.conn(conn).ends[side].addr);
-        let (now, node) = (self.now, self.gateways[peer].node);
+        let now = self.now;
+        let node = self.gateways[peer].node;
         // Only the dialer sends, so only the dialer treats the sibling as down.
         if side == 0 {
             self.trace(|| format!("gateway {at} lost its sibling {peer}"));
@@ -25,7 +27,8 @@ impl World {
 
     pub(crate) fn sibling_heard(&mut self, conn: usize, side: usize, message: PresenceMessage) {
         let [at, peer] = [side, 1 - side].map(|side| self.conn(conn).ends[side].addr);
-        let (now, node) = (self.now, self.gateways[peer].node);
+        let now = self.now;
+        let node = self.gateways[peer].node;
         if matches!(message, PresenceMessage::Hello { .. }) {
             self.gateways[at].disk.commands.record(node, &CommandBody::announced());
             self.supersede(at, peer, self.conn(conn).ends[1 - side].process);

@@ -69,8 +69,10 @@ impl World {
         let works: Vec<Addr> = members.filter(|at| self.gateways[*at].runs()).collect();
         let moves = self.now + self.rng.ms(300, 5000);
         let Some(at) = self.rng.pick(&works) else { return };
-        let (latest, process) = (self.process(at).events.latest(), self.process_id(at).unwrap());
-        let (now, seeded_bug) = (self.now, self.seeded_bug);
+        let latest = self.process(at).events.latest();
+        let process = self.process_id(at).unwrap();
+        let now = self.now;
+        let seeded_bug = self.seeded_bug;
         let watcher = &mut self.watchers[number];
         let mut sent = watcher.revision;
         if latest < sent {
@@ -93,7 +95,8 @@ impl World {
 
     /// Sends a replica's new events to its watchers.
     pub(crate) fn push_watches(&mut self, at: Addr) {
-        let (now, process) = (self.now, self.process_id(at).unwrap());
+        let now = self.now;
+        let process = self.process_id(at).unwrap();
         let latest = self.process(at).events.latest();
         for number in 0..self.watchers.len() {
             let session = self.watchers[number].session.as_ref();
@@ -102,7 +105,9 @@ impl World {
             else {
                 continue;
             };
-            let (from, fresh, last) = (from.sent, from.fresh, from.last);
+            let fresh = from.fresh;
+            let last = from.last;
+            let from = from.sent;
             let replay = self.process(at).events.since(from);
             let delivery = self.delivery(at, latest, replay, fresh && from.0 > 0);
             let arrives = last.max(now + self.rng.ms(1, 40));

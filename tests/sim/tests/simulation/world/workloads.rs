@@ -135,7 +135,8 @@ impl World {
 
     /// Delivers a probe. Reattaches if the gateway has restarted or has declared the workload dead.
     fn reach(&mut self, id: WorkloadId, at: Addr) {
-        let (now, process) = (self.now, self.process_id(at));
+        let now = self.now;
+        let process = self.process_id(at);
         let known = self.process(at).presence.local_rows().any(|row| row.workload == id);
         let home = self.workloads.get_mut(&id).unwrap().homes.get_mut(&at).unwrap();
         home.misses = 0;
@@ -146,7 +147,8 @@ impl World {
     }
 
     fn attach(&mut self, id: WorkloadId, at: Addr) {
-        let (now, row) = (self.now, self.workloads[&id].row.clone());
+        let now = self.now;
+        let row = self.workloads[&id].row.clone();
         if self.process(at).presence.handle_attach(now, row).is_err() {
             return;
         }

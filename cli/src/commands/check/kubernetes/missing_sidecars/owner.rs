@@ -25,7 +25,8 @@ impl PodOwnerKind {
         let Some(owner) = owner else {
             return Self::Manual(format!("pod/{}", name_of(pod)));
         };
-        let (kind, name) = (owner.kind.as_str(), &owner.name);
+        let kind = owner.kind.as_str();
+        let name = &owner.name;
         match kind {
             "StatefulSet" | "DaemonSet" => {
                 Self::Restartable(format!("{}/{name}", kind.to_lowercase()))
@@ -45,7 +46,8 @@ impl PodOwnerKind {
 
 /// Returns instructions for recreating these pods. `kubectl` is bound to their namespace.
 pub(super) fn recreate_hint(kubectl: Kubectl<'_>, pods: &[&Pod]) -> String {
-    let (mut restarted, mut manual) = (BTreeSet::new(), BTreeSet::new());
+    let mut restarted = BTreeSet::new();
+    let mut manual = BTreeSet::new();
     for pod in pods {
         match PodOwnerKind::of(pod) {
             PodOwnerKind::Restartable(workload) => restarted.insert(workload),

@@ -43,7 +43,8 @@ fn webhook(root: Option<&str>) -> WebhookSet {
 }
 
 fn judged(pods: &[Pod], labelled: &str, trial: InjectionDryRun) -> CheckResult {
-    let (enabled, webhooks) = ([namespace("shop", labelled)], [webhook(Some("LS0t"))]);
+    let enabled = [namespace("shop", labelled)];
+    let webhooks = [webhook(Some("LS0t"))];
     let missing = find(KUBECTL.namespace, pods, &enabled, &webhooks);
     missing[0].evaluate(CheckBuilder::new("x"), Some(trial), Some(&webhooks), KUBECTL)
 }

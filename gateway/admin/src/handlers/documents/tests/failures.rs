@@ -69,7 +69,8 @@ async fn concurrent_changes_are_not_overwritten() {
         let before = fixture.state.replica.catalog();
         let refused =
             execute::execute(&fixture.state, &AuditActor("test".into()), mine).await.err().unwrap();
-        let (status, problem) = (refused.error.status.as_u16(), refused.error.problem);
+        let status = refused.error.status.as_u16();
+        let problem = refused.error.problem;
         assert_eq!((status, problem.reason.as_str()), (409, "resource-changed"), "{problem:?}");
         for part in [resource, "was changed concurrently", "run this again", "0 of 1"] {
             assert!(problem.message.contains(part), "{part}: {}", problem.message);
@@ -104,7 +105,8 @@ async fn a_partly_applied_document_lists_its_applied_fields() {
     for part in ["Link phx: ", "already applied from it: spec.stale", "0 of 1"] {
         assert!(problem.message.contains(part), "{part}: {}", problem.message);
     }
-    let (phx, catalog) = ("phx".parse().unwrap(), fixture.state.replica.catalog());
+    let phx = "phx".parse().unwrap();
+    let catalog = fixture.state.replica.catalog();
     assert_eq!(
         (catalog.link(&phx).unwrap().stale, catalog.link(&phx).unwrap().paused),
         (StalePolicy::Fence, false)

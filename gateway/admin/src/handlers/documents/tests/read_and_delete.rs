@@ -33,7 +33,8 @@ async fn resources_are_paged_and_deleted() {
         applied(&fixture, &[doc("Export", service, json!({}))]).await;
     }
     for kind in ["Export", "services"] {
-        let (mut names, mut after) = (Vec::new(), None);
+        let mut names = Vec::new();
+        let mut after = None;
         loop {
             let query = ResourceQuery { limit: Some(2), after: after.take() };
             let page = listed(&fixture, kind, query).await;

@@ -91,7 +91,8 @@ fn import(state: &GatewayState, peer: &ClusterFacts) {
     state
         .links
         .update_imports(peer.id, |known| {
-            let (now, node) = (Instant::now(), NodeId(7));
+            let now = Instant::now();
+            let node = NodeId(7);
             known.imports.handle_open(now, node).unwrap();
             let mut change = causeway_federation::ImportChange::default();
             for (index, upserts) in frames.iter().enumerate() {
@@ -250,7 +251,10 @@ async fn a_filter_that_takes_few_gives_pages_that_end(gateway: &Fixture, all: &[
         after,
         ..ServiceQuery::default()
     };
-    let (mut found, mut after, mut pages, mut looked_at) = (Vec::new(), None, 0, 0);
+    let mut found = Vec::new();
+    let mut after = None;
+    let mut pages = 0;
+    let mut looked_at = 0;
     loop {
         let page = send(&gateway.state, query(after)).await;
         assert!(page.looked_at <= 10_100, "{}", page.looked_at);
@@ -293,7 +297,9 @@ async fn a_filter_that_takes_few_gives_pages_that_end(gateway: &Fixture, all: &[
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn paging_has_no_gaps_or_duplicates_during_concurrent_changes() {
     let (gateway, all) = filled().await;
-    let (mut seen, mut after, mut round) = (Vec::new(), None, 0);
+    let mut seen = Vec::new();
+    let mut after = None;
+    let mut round = 0;
     loop {
         let page = send(
             &gateway.state,

@@ -117,7 +117,8 @@ fn naive_rank(host: Option<&str>, one: &RouteMatch) -> [usize; 6] {
         _ => (0, 0),
     };
     let plain = host.filter(|host| !host.starts_with('*')).map_or(0, str::len);
-    let (method, headers) = (usize::from(one.method.is_some()), one.headers.len());
+    let method = usize::from(one.method.is_some());
+    let headers = one.headers.len();
     [plain, host.map_or(0, str::len), exact, prefix, method, headers]
 }
 

@@ -86,14 +86,18 @@ impl Bottleneck {
     }
 
     pub(super) fn run(&mut self, time: Duration) -> Usage {
-        let (end, mut acked, mut lost, mut queue) = (self.now + time, 0, 0, Duration::ZERO);
+        let end = self.now + time;
+        let mut acked = 0;
+        let mut lost = 0;
+        let mut queue = Duration::ZERO;
         while self.now < end {
             self.now += STEP;
             while let Some(packet) = self.in_flight.pop_front_if(|packet| packet.due <= self.now) {
                 let flow = &mut self.flows[packet.flow];
                 flow.in_flight -= 1;
                 flow.delivered += u32::from(packet.arrives);
-                let (in_flight, rtt) = (flow.in_flight, packet.due - packet.sent);
+                let in_flight = flow.in_flight;
+                let rtt = packet.due - packet.sent;
                 self.smoothed_rtt = (self.smoothed_rtt * 7 + rtt) / 8;
                 self.sender(packet.flow).on_result(&packet, in_flight);
                 if packet.flow == 0 && packet.arrives {
@@ -111,9 +115,11 @@ impl Bottleneck {
     }
 
     fn send(&mut self) {
-        let (mut due, rtt) = (Vec::new(), self.smoothed_rtt.as_secs_f64());
+        let mut due = Vec::new();
+        let rtt = self.smoothed_rtt.as_secs_f64();
         for index in usize::from(self.now < self.model_starts)..self.flows.len() {
-            let (window, rate) = (self.sender(index).packets(), self.sender(index).pacing(rtt));
+            let window = self.sender(index).packets();
+            let rate = self.sender(index).pacing(rtt);
             let flow = &mut self.flows[index];
             flow.credit = flow.credit.min(1.0) + rate * STEP.as_secs_f64();
             while flow.credit >= 1.0 && f64::from(flow.in_flight + 1) <= window {
@@ -123,10 +129,12 @@ impl Bottleneck {
         }
         due.shuffle(&mut self.random);
         for flow in due {
-            let (sent, start) = (self.now, self.busy_until.max(self.now));
+            let sent = self.now;
+            let start = self.busy_until.max(self.now);
             let arrives = !self.random.random_bool(self.loss) && start - sent <= self.max_queue;
             self.busy_until = if arrives { start + self.packet_time } else { start };
-            let (due, delivered) = (self.busy_until + self.rtt, self.flows[flow].delivered);
+            let due = self.busy_until + self.rtt;
+            let delivered = self.flows[flow].delivered;
             self.in_flight.push_back(SimulatedPacket { flow, sent, due, arrives, delivered });
         }
     }

@@ -104,7 +104,8 @@ impl SimulatedBbr {
 
 impl SimulatedSender for SimulatedBbr {
     fn on_result(&mut self, packet: &SimulatedPacket, _: u32) {
-        let (now, rtt) = (packet.due, packet.due - packet.sent);
+        let now = packet.due;
+        let rtt = packet.due - packet.sent;
         self.delivered += u32::from(packet.arrives);
         if packet.delivered >= self.round_ends {
             self.rates.rotate_right(1);

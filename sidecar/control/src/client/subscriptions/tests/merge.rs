@@ -17,7 +17,8 @@ fn healthy(reports: &ServiceReports) -> Option<u32> {
 
 #[test]
 fn a_less_complete_report_does_not_hide_a_better_one() {
-    let (mut all, now) = (ServiceReports::default(), Instant::now());
+    let mut all = ServiceReports::default();
+    let now = Instant::now();
     assert!(all.merged().is_none());
     all.insert(A, report(3), now);
     all.insert(B, nothing(), now);
@@ -39,7 +40,8 @@ fn a_less_complete_report_does_not_hide_a_better_one() {
 
 #[test]
 fn each_cluster_has_its_best_offer() {
-    let (mut all, now) = (ServiceReports::default(), Instant::now());
+    let mut all = ServiceReports::default();
+    let now = Instant::now();
     let mut both = view("pay.shop", 0);
     both.offers.extend(view("pay.shop", 5).offers);
     both.offers[1].cluster.id = ClusterId::new(8).unwrap();
@@ -53,7 +55,8 @@ fn each_cluster_has_its_best_offer() {
 
 #[test]
 fn a_lost_gateways_report_is_replaced_by_a_live_one() {
-    let (mut all, now) = (ServiceReports::default(), Instant::now());
+    let mut all = ServiceReports::default();
+    let now = Instant::now();
     all.insert(A, report(3), now);
     all.insert(B, report(2), now);
     all.remove_gateway(A);
@@ -83,7 +86,8 @@ fn cached_data_is_replaced_by_the_first_report() {
 
 #[test]
 fn a_flapping_gateway_leaves_one_report() {
-    let (mut all, now) = (ServiceReports::default(), Instant::now());
+    let mut all = ServiceReports::default();
+    let now = Instant::now();
     for _ in 0..10 {
         all.insert(A, report(3), now);
         all.insert(B, report(3), now);

@@ -30,7 +30,8 @@ fn add_command(mesh: &Mesh, command: &[&str], interface: &mut Interface) {
     let name = [&["causeway"], command].concat().join(" ");
     interface.insert(format!("command {name}"));
     let help = mesh.ok(&[command, &["--help"]].concat());
-    let (mut section, mut flag) = ("", "");
+    let mut section = "";
+    let mut flag = "";
     for line in help.lines().filter(|line| !line.trim().is_empty()) {
         let text = line.trim_start();
         let indent = line.len() - text.len();

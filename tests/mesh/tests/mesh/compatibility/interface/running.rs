@@ -29,7 +29,8 @@ const FAILURES: [&str; 13] = [
 
 pub(super) fn collect(mesh: &Mesh, interface: &mut Interface) {
     let (iad, phx) = mesh.pair(1);
-    let (pay, stock) = (Backend::start("pay"), Backend::start("stock"));
+    let pay = Backend::start("pay");
+    let stock = Backend::start("stock");
     let near = pay.served_by(mesh.sidecar(&iad, "pay").flag("--health", "pay.shop:80=tcp"));
     let near = DnsSidecar::start(stock.called_by(near));
     let far = pay.called_by(stock.served_by(mesh.sidecar(&phx, "stock"))).start();

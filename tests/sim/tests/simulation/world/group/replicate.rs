@@ -23,7 +23,8 @@ impl World {
         for follower in self.siblings(at) {
             let gateway = &self.gateways[at];
             let process = gateway.process.as_ref().unwrap();
-            let (disk, member) = (&gateway.disk, &process.member);
+            let disk = &gateway.disk;
+            let member = &process.member;
             let next = member.followers.get(&follower).map_or(1, |known| known.next);
             let message = if next + FAR_BEHIND < member.applied {
                 let log = disk.log[..member.applied].to_vec();
@@ -99,11 +100,13 @@ impl World {
     ) {
         let disk = &mut self.gateways[at].disk;
         if before > disk.log.len() || disk.term_at(before) != before_term {
-            let (term, hint) = (disk.term, disk.log.len().min(before.saturating_sub(1)));
+            let term = disk.term;
+            let hint = disk.log.len().min(before.saturating_sub(1));
             return self.tell(at, leader, Message::Refused { term, hint });
         }
         let upto = before + entries.len();
-        let (mut cut, mut grown) = (false, false);
+        let mut cut = false;
+        let mut grown = false;
         for (index, entry) in (before..).zip(entries) {
             if disk.log.get(index).is_some_and(|own| own.term != entry.term) {
                 cut |= disk.log[index..].iter().any(|own| own.command.is_some());
@@ -163,7 +166,8 @@ impl World {
     /// Reports to the leader how far the follower's log is durable and matches the leader's.
     pub(super) fn say_appended(&mut self, at: Addr, leader: Addr) {
         let gateway = &self.gateways[at];
-        let (disk, member) = (&gateway.disk, &gateway.process.as_ref().unwrap().member);
+        let disk = &gateway.disk;
+        let member = &gateway.process.as_ref().unwrap().member;
         // Entries beyond those sent by the current leader may come from an earlier one.
         let safe =
             (member.commit + 1..=disk.synced).rfind(|index| disk.term_at(*index) == disk.term);
