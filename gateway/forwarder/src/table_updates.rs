@@ -1,6 +1,6 @@
 //! The task that admits sources, expires idle ones and publishes new forwarding tables.
 
-use super::return_paths;
+use super::nat_traversal;
 use super::shared::{ForwarderShared, SourceAdmission};
 use super::source::SourceClass;
 use super::tables::ForwardingTables;
@@ -89,7 +89,7 @@ impl ForwarderShared {
 
     fn update_return_paths(&self) {
         let mut inputs = self.inputs();
-        let needed = return_paths::needed(&self.tables.load(), &inputs);
+        let needed = nat_traversal::needed(&self.tables.load(), &inputs);
         if std::mem::replace(&mut inputs.return_paths, needed) != inputs.return_paths {
             self.dirty.notify_one();
         }

@@ -1,9 +1,9 @@
 //! Drives the health monitor of each link, and passes it the reports of siblings.
 
 use causeway_catalog::{Catalog, LinkRecord};
-use causeway_federation::path_health::{GatewayId, IDLE_HEARTBEAT_INTERVAL};
 use causeway_forwarder::Forwarder;
 use causeway_gateway_state::{ClusterReplica, GatewayState, LinkTable};
+use causeway_links::path_health::{GatewayId, IDLE_HEARTBEAT_INTERVAL};
 use causeway_model::{ClusterId, GatewayRole, NodeId};
 use causeway_runtime::clock::unix_now_ms;
 use causeway_wire::link::PairReports;

@@ -49,8 +49,7 @@ use transit_announcer::TransitAnnouncer;
 /// Frames queued for the writer: just enough to keep it busy.
 const SEND_QUEUE: usize = 2;
 /// A connection that receives nothing for this long is closed, so that it is redialed.
-const IDLE_TIMEOUT: Duration =
-    causeway_federation::IDLE_TIMEOUT.saturating_add(Duration::from_secs(2));
+const IDLE_TIMEOUT: Duration = causeway_links::IDLE_TIMEOUT.saturating_add(Duration::from_secs(2));
 /// How often to check whether a connection through transit is still needed.
 const DIRECT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Larger clock differences are logged. Matches the tolerance for certificates.

@@ -4,9 +4,9 @@
 //! pair works in both. This is more informative than `down`.
 
 use causeway_catalog::LinkRecord;
-use causeway_federation::path_health::PairConnectivity;
 use causeway_gateway_state::link_health::PairStats;
 use causeway_gateway_state::{GatewayState, LinkedCluster};
+use causeway_links::path_health::PairConnectivity;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;

@@ -2,10 +2,10 @@
 //! `TransitRouter` and installs its plan in the forwarder.
 
 use causeway_catalog::{Catalog, FederationMember};
-use causeway_federation::transit::{BestPath, MemberReach, TransitPlan, TransitSessionId};
 use causeway_forwarder::{Forwarder, TransitRoutes};
 use causeway_gateway_state::transit_router::{LinkedGatewayId, SiblingReachKind, TransitRouter};
 use causeway_gateway_state::{ClusterReplica, GatewayState};
+use causeway_links::transit::{BestPath, MemberReach, TransitPlan, TransitSessionId};
 use causeway_model::{ClusterId, NodeId};
 use causeway_transport::gateway::envelope_scope;
 use causeway_wire::envelope::EnvelopeScope;

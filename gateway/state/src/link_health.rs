@@ -8,7 +8,7 @@ mod dial_failure;
 
 pub use dial_failure::{LinkDialFailure, LinkDialFault};
 
-use causeway_federation::path_health::{
+use causeway_links::path_health::{
     GatewayId, HEARTBEAT_INTERVAL, LinkHealth, OutgoingReports, PairConnectivity,
 };
 use causeway_model::{ClusterFacts, ClusterId, ClusterName, NodeId};

@@ -4,10 +4,10 @@
 //! depends on itself.
 
 use crate::throttle::UpdateThrottle;
-use causeway_federation::transit::{
+use causeway_forwarder::SiblingReachability;
+use causeway_links::transit::{
     MemberReach, RoutesChange, TransitPlan, TransitRib, TransitSessionId,
 };
-use causeway_forwarder::SiblingReachability;
 use causeway_model::{ClusterId, NodeId};
 use causeway_wire::federation::MemberRoutes;
 use causeway_wire::link::Routes;

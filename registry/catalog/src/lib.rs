@@ -21,6 +21,7 @@ mod document_kinds;
 mod event;
 mod event_log;
 mod export_scope;
+mod federation;
 mod id;
 mod limits;
 mod link_map;
@@ -29,7 +30,6 @@ mod query;
 mod rebase;
 mod record;
 mod refusal;
-mod roster;
 mod secret;
 #[cfg(test)]
 mod tests;
@@ -53,6 +53,9 @@ pub use command::{
 pub use command_support::{CommandSupport, SupportVerdict};
 pub use event::CatalogEvent;
 pub use event_log::{EventLog, EventReplay};
+pub use federation::{
+    FederationMember, MemberDeparture, Roster, RosterChange, StatementError, StatementLog,
+};
 pub use id::{InviteId, TokenId};
 pub use limits::{
     CatalogLimit, GATEWAY_REVOCATIONS, MAX_ACTOR_LEN, MAX_AUDIT_ENTRIES, MAX_CHANGES,
@@ -64,7 +67,4 @@ pub use record::{
     SealRotation, ServiceRecord, StagedCa, TokenRecord,
 };
 pub use refusal::CommandRefusal;
-pub use roster::{
-    FederationMember, MemberDeparture, Roster, RosterChange, StatementError, StatementLog,
-};
 pub use secret::{LinkKey, ProbeKey, StoredCidKey, TokenVerifier};

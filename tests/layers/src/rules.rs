@@ -82,7 +82,7 @@ pub const CRATES: &[Crate] = &[
     row("causeway-api", "gateway/api", 2).below(1),
     row("causeway-documents", "gateway/documents", 3).below(3),
     row("causeway-store", "registry/store", 3).below(3),
-    row("causeway-federation", "registry/federation", 3).below(3),
+    row("causeway-links", "registry/links", 3).below(3),
     row("causeway-control", "sidecar/control", 3).below(3),
     row("causeway-balance", "sidecar/balance", 1).using(MODEL).pure(),
     row("causeway-capture", "sidecar/capture", 2).below(1),

@@ -18,11 +18,11 @@ use causeway_api::{
 use causeway_catalog::{
     Catalog, ChangeIf, CommandRefusal, LinkRecord, MergeRule, PauseLink, RemoveLink, SetLinkPolicy,
 };
-use causeway_federation::OfferConflict;
 use causeway_forwarder::PathStatus;
 use causeway_gateway_links as linking;
 use causeway_gateway_state::link_health::PairStats;
 use causeway_gateway_state::{GatewayState, LinkTable, LinkedCluster, ServiceViews};
+use causeway_links::OfferConflict;
 use causeway_model::{
     ClusterId, ClusterName, GatewayFacts, Label, NodeId, ServiceName, StalePolicy,
 };

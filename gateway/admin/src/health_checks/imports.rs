@@ -4,7 +4,7 @@ use super::MAX_LISTED;
 use causeway_api::CheckResult;
 use causeway_api::check::{ok, warning};
 use causeway_api::text::{join_limited, pluralize};
-use causeway_federation::ConflictReason;
+use causeway_links::ConflictReason;
 use causeway_model::{ClusterName, ServiceName};
 
 const NAME: &str = "service definitions";

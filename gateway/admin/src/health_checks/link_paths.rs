@@ -4,9 +4,9 @@ use super::{MAX_LISTED, Reason, dial_advice, tcp_fallback};
 use causeway_api::CheckResult;
 use causeway_api::check::{failed, ok, warning};
 use causeway_api::text::{format_rough_duration, join_limited, pluralize};
-use causeway_federation::path_health::{GatewayId, PairConnectivity};
 use causeway_forwarder::PathStatus;
 use causeway_gateway_state::link_health::LinkDialFailure;
+use causeway_links::path_health::{GatewayId, PairConnectivity};
 use causeway_model::{ClusterId, ClusterName, NodeId, StalePolicy};
 use std::time::Duration;
 

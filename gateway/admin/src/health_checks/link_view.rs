@@ -6,11 +6,11 @@ use super::link_paths::{self, HEARD_WITHIN, HEAVY_LOSS_PERCENT, LinkObservation}
 use crate::path_choice;
 use causeway_api::CheckResult;
 use causeway_api::check::warning;
-use causeway_federation::path_health::{GatewayId, PairConnectivity};
 use causeway_forwarder::Forwarder;
 use causeway_gateway_links as links;
 use causeway_gateway_state::link_health::LinkDialFailure;
 use causeway_gateway_state::{ClusterReplica, GatewayState, LinkedCluster};
+use causeway_links::path_health::{GatewayId, PairConnectivity};
 use causeway_model::NodeId;
 use causeway_paths::{PathChoiceReport, PathFault};
 use std::time::{Duration, Instant};

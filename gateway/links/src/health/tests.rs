@@ -1,8 +1,8 @@
 use super::*;
 use crate::fixture::{Fixture, SOON, cluster_facts as cluster, gateway_facts as gateway};
 use causeway_catalog::{AddGateway, EstablishLink, LinkKey, MergeRule};
-use causeway_federation::path_health::ReceiveStatus;
 use causeway_identity::ClusterCa;
+use causeway_links::path_health::ReceiveStatus;
 use causeway_model::GatewayFacts;
 use std::time::SystemTime;
 

@@ -7,8 +7,8 @@ use super::{LinkedGateway, registry_updates};
 use crate::health::is_link_gateway;
 use crate::introduction::{check_bundle, check_gateways};
 use crate::transit::DirectSession;
-use causeway_federation::path_health::LOSS_TIMEOUT;
 use causeway_gateway_state::{GatewayState, LinkedCluster};
+use causeway_links::path_health::LOSS_TIMEOUT;
 use causeway_model::{Revision, WorkloadId};
 use causeway_runtime::clock::unix_now_ms;
 use causeway_wire::link::{

@@ -126,7 +126,7 @@ impl LinkRateLimits {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use causeway_federation::IDLE_TIMEOUT;
+    use causeway_links::IDLE_TIMEOUT;
     use causeway_model::{ClusterId, Epoch, NodeId, Revision, ServiceHandle, WorkloadId};
     use causeway_wire::link::{
         Endpoints, Exports, GatewayId, Heartbeat, MAX_PATH, MAX_PATHS, PairReport, PairReports,

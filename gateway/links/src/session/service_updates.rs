@@ -13,13 +13,13 @@ use super::close_reason::{LinkCloseReason, check_limit};
 use super::evacuations::{self, EvacuationUpdates};
 use super::outgoing::{OutgoingQueue, hash};
 use causeway_catalog::{Catalog, CatalogEvent, EventReplay};
-use causeway_federation::path_health::LOSS_TIMEOUT;
-use causeway_federation::{
-    DIGEST_INTERVAL, DigestAction, ExportCursor, ImportChange, SkippedExport, SnapshotFetch,
-};
 use causeway_gateway_state::evacuation::adapt_for_older_peer;
 use causeway_gateway_state::throttle::UpdateThrottle;
 use causeway_gateway_state::{ClusterReplica, GatewayState, LinkTable, ServiceViews, StateChange};
+use causeway_links::path_health::LOSS_TIMEOUT;
+use causeway_links::{
+    DIGEST_INTERVAL, DigestAction, ExportCursor, ImportChange, SkippedExport, SnapshotFetch,
+};
 use causeway_model::{ClusterName, Epoch, NodeId, Revision, ServiceHandle, ServiceName};
 use causeway_wire::codec::to_vec;
 use causeway_wire::evacuation::LINK_EVACUATIONS;
@@ -165,7 +165,7 @@ impl<'h> ServiceUpdates<'h> {
         if error.is_violation() {
             return Err(LinkCloseReason::Violation(error.to_string()));
         }
-        if matches!(error, causeway_federation::ImportError::NotOpen(_)) {
+        if matches!(error, causeway_links::ImportError::NotOpen(_)) {
             return Err(LinkCloseReason::Inconsistent);
         }
         tracing::debug!(

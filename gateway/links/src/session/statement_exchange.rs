@@ -3,9 +3,9 @@
 use super::LinkedGateway;
 use super::close_reason::LinkCloseReason;
 use causeway_catalog::Catalog;
-use causeway_federation::StatementGossip;
 use causeway_gateway_state::GatewayState;
 use causeway_gateway_state::statement_inbox::StatementInbox;
+use causeway_links::StatementGossip;
 use causeway_model::federation::MemberId;
 use causeway_wire::link::LinkMessage;
 use std::sync::Arc;

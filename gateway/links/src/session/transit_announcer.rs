@@ -1,7 +1,7 @@
 //! Announces transit paths through this cluster to the peer.
 
-use causeway_federation::transit::TransitPlan;
 use causeway_gateway_state::throttle::UpdateThrottle;
+use causeway_links::transit::TransitPlan;
 use causeway_model::ClusterId;
 use causeway_wire::federation::MemberRoutes;
 use causeway_wire::link::Routes;

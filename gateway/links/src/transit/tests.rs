@@ -1,8 +1,8 @@
 use super::*;
 use crate::fixture::{Fixture, SOON};
 use causeway_catalog::{EstablishLink, MergeRule, PauseLink, SetLinkPolicy};
-use causeway_federation::transit::BestPath;
 use causeway_gateway_state::transit_router::SIBLING_REPORT_TTL;
+use causeway_links::transit::BestPath;
 use causeway_model::StalePolicy;
 use causeway_transport::gateway::transit_addr;
 use causeway_wire::link::TransitPath;

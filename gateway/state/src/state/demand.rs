@@ -1,7 +1,7 @@
 //! What this gateway's sidecars need from linked clusters.
 
 use super::{ChangeFeed, StateChange};
-use causeway_federation::{PeerInstanceWatch, UsedServices};
+use causeway_links::{PeerInstanceWatch, UsedServices};
 use causeway_model::{ClusterId, ServiceHandle, WorkloadId};
 use causeway_wire::link::{UseServices, WatchPeerInstances};
 use parking_lot::Mutex;

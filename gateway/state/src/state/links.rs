@@ -7,7 +7,7 @@ use crate::link_health::{LinkMonitor, PairReportBus};
 use crate::statement_inbox::StatementInbox;
 use crate::token_bucket::DebtBucket;
 use causeway_catalog::{Catalog, LinkRecord};
-use causeway_federation::{
+use causeway_links::{
     EndpointCache, Exporter, ImportChange, ImportRules, PeerImports, RefusedOffer,
 };
 use causeway_model::{ClusterId, Epoch, EvacuatedShares, NodeId, Revision, ServiceName};

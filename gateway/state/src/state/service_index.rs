@@ -7,7 +7,7 @@ mod recent;
 
 use super::ClusterReplica;
 use causeway_catalog::{Catalog, CatalogEvent, EventReplay};
-use causeway_federation::PeerImports;
+use causeway_links::PeerImports;
 use causeway_model::{NodeId, Revision, ServiceName};
 use causeway_presence::Incarnation;
 use parking_lot::Mutex;

@@ -14,9 +14,7 @@ use super::links::LinkedClusterMap;
 use super::{ClusterReplica, LinkTable, LiveWorkloads, PlatformMirror, names_from, offered_ports};
 use candidate_cache::{CandidateCache, CandidateKey, ServiceCandidates, SourceVersions};
 use causeway_catalog::{Catalog, ExportRecord, LinkRecord, MergeRule};
-use causeway_federation::{
-    MergedOffers, PeerImports, PeerOffer, SkippedExport, merge_by_link_order,
-};
+use causeway_links::{MergedOffers, PeerImports, PeerOffer, SkippedExport, merge_by_link_order};
 use causeway_model::{
     ClusterFacts, ClusterName, EvacuatedShares, Health, Locality, ServiceHandle, ServiceName,
     WorkloadId,

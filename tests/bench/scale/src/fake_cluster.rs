@@ -2,11 +2,11 @@
 
 use crate::services;
 use bytes::Bytes;
-use causeway_federation::{DIGEST_INTERVAL, Exporter};
 use causeway_identity::{
     BundleStore, ClusterCa, KeyPair, SVID_TTL, ServerRule, Svid, SvidSource, TrustBundle,
     client_config,
 };
+use causeway_links::{DIGEST_INTERVAL, Exporter};
 use causeway_model::{
     ClusterFacts, Epoch, GatewayFacts, GatewayRole, Health, NodeId, ServiceHandle, SpiffeId,
     WorkloadId,

@@ -5,7 +5,7 @@ use crate::latencies::millis;
 use crate::results::Figures;
 use crate::services::{all, encoded, exporter, facts, summary};
 use crate::{memory, process};
-use causeway_federation::{DigestAction, Exporter, ImportRules, PeerImports, SnapshotFetch};
+use causeway_links::{DigestAction, Exporter, ImportRules, PeerImports, SnapshotFetch};
 use causeway_model::NodeId;
 use causeway_wire::codec::{FrameDecoder, Message};
 use causeway_wire::link::LinkMessage;

@@ -1,7 +1,7 @@
 //! Generated service offers of linked clusters.
 
 use bytes::{Bytes, BytesMut};
-use causeway_federation::Exporter;
+use causeway_links::Exporter;
 use causeway_model::{ClusterFacts, ClusterId, Epoch, Locality, ServiceHandle};
 use causeway_wire::Message;
 use causeway_wire::link::LinkMessage;

@@ -51,7 +51,7 @@ fn bad_edges_are_caught_in_every_section() {
         ("causeway-catalog", "causeway-presence"),
         ("causeway-presence", "causeway-identity"),
         ("causeway-transport", "causeway-catalog"),
-        ("causeway-store", "causeway-federation"),
+        ("causeway-store", "causeway-links"),
         ("causeway-control", "causeway-gateway"),
         ("causeway-gateway", "causeway-sidecar"),
         ("causeway-gateway", "causeway"),

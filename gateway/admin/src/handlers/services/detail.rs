@@ -5,10 +5,10 @@ use causeway_api::{
     EndpointInfo, ExcludedOffer, OfferDetail, PathGateway, ServiceDetail, ServiceLink, ServiceVip,
 };
 use causeway_catalog::{Catalog, LinkRecord};
-use causeway_federation::{MergedOffers, OfferConflict};
 use causeway_forwarder::PathStatus;
 use causeway_gateway_links as links;
 use causeway_gateway_state::{ClusterReplica, GatewayState, OfferSources};
+use causeway_links::{MergedOffers, OfferConflict};
 use causeway_model::{ClusterId, GatewayFacts, Health, HostPort, NodeId, ServiceName, VipName};
 use causeway_presence::WorkloadRow;
 use std::time::Instant;

@@ -3,8 +3,8 @@
 use causeway_api::{EndpointInfo, OfferInfo, ServiceInfo};
 use causeway_catalog::Catalog;
 use causeway_documents::target_clusters;
-use causeway_federation::MergedOffers;
 use causeway_gateway_state::{ClusterReplica, GatewayState, OfferSources, ServiceViews};
+use causeway_links::MergedOffers;
 use causeway_model::{ClusterId, Health, Locality, ServiceName, WorkloadId};
 use causeway_wire::view::{EndpointView, Offer as Offered, ServiceView};
 use std::collections::{BTreeMap, BTreeSet};

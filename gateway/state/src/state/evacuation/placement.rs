@@ -2,7 +2,7 @@
 
 use crate::state::service_views::{OfferSources, ServiceViews};
 use causeway_catalog::Catalog;
-use causeway_federation::MergedOffers;
+use causeway_links::MergedOffers;
 use causeway_model::{
     ClusterId, ClusterName, EvacuatedShares, EvacuationScope, Health, PortKey, ServiceName,
     VipName, WorkloadId,

@@ -3,7 +3,7 @@
 
 use super::{ServiceViews, peer_offer};
 use causeway_catalog::{Catalog, LinkRecord};
-use causeway_federation::{MergedOffers, merge_by_link_order};
+use causeway_links::{MergedOffers, merge_by_link_order};
 use causeway_model::ServiceName;
 use std::collections::BTreeMap;
 

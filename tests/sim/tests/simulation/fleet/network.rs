@@ -2,7 +2,7 @@
 
 use super::site::Site;
 use super::{FleetBug, SimulatedFleet};
-use causeway_federation::StatementGossip;
+use causeway_links::StatementGossip;
 use causeway_model::federation::{MemberDecision, MemberId};
 use causeway_wire::link::LinkMessage;
 use std::collections::BTreeMap;

@@ -3,7 +3,7 @@
 
 use super::{Invariant, Verdict, Violation};
 use crate::world::{PER_CLUSTER, Peer, World};
-use causeway_federation::{DigestAction, Exporter};
+use causeway_links::{DigestAction, Exporter};
 use causeway_model::{Epoch, ServiceHandle};
 use causeway_wire::view::ExportSummary;
 use std::collections::BTreeMap;

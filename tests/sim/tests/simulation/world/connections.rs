@@ -5,7 +5,7 @@
 
 use super::{Addr, World};
 use crate::coverage::Sometimes;
-use causeway_federation::ExportCursor;
+use causeway_links::ExportCursor;
 use causeway_model::{Epoch, Revision};
 use causeway_presence::PresenceMessage;
 use causeway_wire::link::{Exports, ExportsDigest};

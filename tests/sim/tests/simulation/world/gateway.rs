@@ -7,7 +7,7 @@ use crate::coverage::Sometimes;
 use crate::invariants::reattached;
 use crate::seeded_bugs::SeededBug;
 use causeway_catalog::{Catalog, EventLog};
-use causeway_federation::{DigestAction, Exporter, ImportChange, PeerImports};
+use causeway_links::{DigestAction, Exporter, ImportChange, PeerImports};
 use causeway_model::{Epoch, NodeId, Revision};
 use causeway_presence::{Incarnation, PresenceConfig, PresenceEvent, PresenceTracker};
 use std::collections::{BTreeMap, BTreeSet};

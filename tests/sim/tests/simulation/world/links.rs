@@ -4,9 +4,7 @@ use super::connections::Frame;
 use super::{Addr, Peer, World};
 use crate::coverage::Sometimes;
 use crate::seeded_bugs::SeededBug;
-use causeway_federation::{
-    DIGEST_INTERVAL, DigestAction, ExportCursor, ImportRules, SnapshotFetch,
-};
+use causeway_links::{DIGEST_INTERVAL, DigestAction, ExportCursor, ImportRules, SnapshotFetch};
 use causeway_model::{Epoch, NodeId, Revision};
 use causeway_wire::link::{Exports, ExportsDigest};
 use std::time::Duration;

@@ -94,7 +94,7 @@ fn import(state: &GatewayState, peer: &ClusterFacts) {
             let now = Instant::now();
             let node = NodeId(7);
             known.imports.handle_open(now, node).unwrap();
-            let mut change = causeway_federation::ImportChange::default();
+            let mut change = causeway_links::ImportChange::default();
             for (index, upserts) in frames.iter().enumerate() {
                 let part = SnapshotPart {
                     index: u32::try_from(index).unwrap(),

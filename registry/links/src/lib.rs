@@ -1,4 +1,4 @@
-//! Federation: what is exported to a linked cluster and what is imported from it.
+//! Links: what is exported to a linked cluster and what is imported from it.
 //!
 //! This crate does no I/O: `handle_*` methods take events with their time and return actions.
 //!

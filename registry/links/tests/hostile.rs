@@ -17,7 +17,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 
-use causeway_federation::{
+use causeway_links::{
     DIGEST_INTERVAL, DigestAction, ImportChange, ImportError, ImportRules, MAX_PEER_NODES,
     PeerImports, PeerOffer, SnapshotFetch, merge_by_link_order,
 };

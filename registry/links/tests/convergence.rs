@@ -3,7 +3,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 
-use causeway_federation::{
+use causeway_links::{
     DIGEST_INTERVAL, DigestAction, ExportCursor, Exporter, ImportRules, PeerImports, SnapshotFetch,
 };
 use causeway_model::{ClusterFacts, ClusterId, Epoch, Locality, NodeId, Revision, ServiceHandle};

@@ -4,7 +4,7 @@
 
 #![allow(clippy::unwrap_used, unsafe_code, reason = "a test; it counts allocations")]
 
-use causeway_federation::{DigestAction, Exporter, ImportRules, PeerImports, SnapshotFetch};
+use causeway_links::{DigestAction, Exporter, ImportRules, PeerImports, SnapshotFetch};
 use causeway_model::{ClusterFacts, ClusterId, Epoch, Locality, NodeId, ServiceHandle};
 use causeway_wire::codec::{FrameDecoder, Message};
 use causeway_wire::link::LinkMessage;
