@@ -6,7 +6,6 @@
 
 #![forbid(unsafe_code)]
 
-pub mod backoff;
 pub mod bind;
 pub mod clock;
 pub mod config;
@@ -31,7 +30,6 @@ pub mod workers;
 
 mod http_connections;
 
-pub use backoff::Backoff;
 pub use bind::{BindError, all_addresses, bind_error, bind_tcp};
 pub use config::{
     ConfigDuration, ConfigError, ConfigErrors, ConfigReader, ConfigSection, Secret, SettingFlags,

@@ -6,9 +6,8 @@ use causeway_gateway_links::{directly_reached, reachable_clusters};
 use causeway_gateway_state::sibling_status::STATUS_INTERVAL;
 use causeway_gateway_state::{ClusterPeers, ClusterReplica, GatewayState, cluster_addrs};
 use causeway_identity::{ServerRule, client_config};
-use causeway_model::{GatewayFacts, NodeId, SpiffeId, SpiffeRole};
+use causeway_model::{Backoff, GatewayFacts, NodeId, SpiffeId, SpiffeRole};
 use causeway_presence::PresenceMessage;
-use causeway_runtime::Backoff;
 use causeway_transport::gateway::GatewayEndpoint;
 use causeway_transport::{
     Connection, FrameWriter, HappyEyeballsError, close, close_reason_text, is_revoked_close,

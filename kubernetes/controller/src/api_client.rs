@@ -3,7 +3,7 @@
 //! A watch may be silent for minutes, like a connection to a server that has lost power. Watches
 //! therefore ask the server to end them early, and resume without listing again.
 
-use causeway_runtime::Backoff;
+use causeway_model::Backoff;
 use kube::runtime::utils::{self, ResetTimerBackoff};
 use kube::runtime::watcher;
 use kube::{Client, Config};

@@ -1,6 +1,6 @@
 //! Paces the attempts of an operation that must eventually succeed, and the logs about them.
 
-use causeway_runtime::Backoff;
+use causeway_model::Backoff;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 

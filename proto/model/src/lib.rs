@@ -8,6 +8,7 @@ mod access;
 pub mod account;
 mod address;
 mod attestor;
+mod backoff;
 mod bounded;
 pub mod capture;
 mod cluster;
@@ -47,6 +48,7 @@ pub use attestor::{
     Admission, Attestor, AwsDocuments, ClaimValue, InstanceAttributes, KeyLocation, KeySource,
     OciIdentities, PemCertificates, Platform, PlatformIssuer, PlatformKeys, PublicKeys,
 };
+pub use backoff::Backoff;
 pub use bounded::{BoundedU32, BoundedVec, OutOfBoundsError};
 pub use cluster::{ClusterFacts, GatewayFacts};
 pub use cluster_labels::ClusterLabels;

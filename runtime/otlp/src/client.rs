@@ -5,7 +5,7 @@ use crate::connection::{CollectorConnection, CollectorIoError};
 use crate::destination::ExportDestination;
 use crate::response::{self, CollectorFailure, PartialSuccess};
 use bytes::Bytes;
-use causeway_runtime::Backoff;
+use causeway_model::Backoff;
 use http::{Request, Response};
 use http_body_util::Full;
 use hyper::body::Incoming;

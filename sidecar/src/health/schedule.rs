@@ -1,7 +1,7 @@
 //! Health check scheduling. No I/O; randomness is passed in.
 
 use super::state::HealthCheckResult;
-use causeway_runtime::Backoff;
+use causeway_model::Backoff;
 use std::time::Duration;
 
 /// Initial and maximum delay after a refused check. Short delays detect a restart quickly, and

@@ -3,8 +3,7 @@
 use super::LinkedGateway;
 use causeway_catalog::{Catalog, ConfirmRoots, RemoveLink, UpdateLinkPeer};
 use causeway_gateway_state::{ClusterReplica, GatewayState, OwnStatus};
-use causeway_model::Revision;
-use causeway_runtime::Backoff;
+use causeway_model::{Backoff, Revision};
 use causeway_store::ProposeError;
 use causeway_wire::link::Facts;
 use std::time::{Duration, Instant};

@@ -10,7 +10,7 @@ use super::shared_state::{ClientState, ControlStatus};
 use super::svid_status::RevokedSvid;
 use crate::bootstrap::{Enroller, join_key};
 use crate::error::{AttemptError, BootstrapError};
-use causeway_runtime::Backoff;
+use causeway_model::Backoff;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;

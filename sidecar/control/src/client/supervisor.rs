@@ -12,9 +12,9 @@ use super::session_selection::{
 use super::shared_state::{ClientState, ControlStatus};
 use crate::log_throttle::MessageThrottle;
 use crate::sync::send_if_changed;
-use causeway_model::{GatewayRole, NodeId};
+use causeway_model::{Backoff, GatewayRole, NodeId};
+use causeway_runtime::Tasks;
 use causeway_runtime::clock::next_tick;
-use causeway_runtime::{Backoff, Tasks};
 use causeway_transport::{GatewayPathStatus, OverlayEndpoint};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -10,8 +10,7 @@ mod stream;
 pub(crate) use enrollment::token;
 pub(crate) use network::SimulatedNetwork;
 
-use causeway_model::{Health, ServiceName, WorkloadId};
-use causeway_runtime::Backoff;
+use causeway_model::{Backoff, Health, ServiceName, WorkloadId};
 use causeway_runtime::clock::{unix_now, unix_secs};
 use causeway_wire::control::{
     Deregister, Register, ReportHealth, ServedService, Subscribe, ToSidecar, WatchInstances,

@@ -3,8 +3,7 @@
 //!
 //! The caller supplies the request itself.
 
-use causeway_model::HostPort;
-use causeway_runtime::Backoff;
+use causeway_model::{Backoff, HostPort};
 use causeway_transport::tunnel::resolve_gateway;
 use causeway_wire::view::Refusal;
 use std::net::SocketAddr;

@@ -6,8 +6,7 @@ use super::stream::SimulatedStream;
 use causeway_identity::{
     BundleStore, KeyPair, ServerRule, Svid, SvidSource, TrustBundle, client_config,
 };
-use causeway_model::{ClusterId, ServiceName, WorkloadId};
-use causeway_runtime::Backoff;
+use causeway_model::{Backoff, ClusterId, ServiceName, WorkloadId};
 use causeway_test_chaos::Admin;
 use causeway_transport::exporter;
 use causeway_wire::control::{Attach, Attached, Issued, Join, ToSidecar};
