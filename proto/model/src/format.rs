@@ -8,7 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::cell::Cell;
 
 /// The newest version. Raise it with the first new field after a release.
-pub const LATEST: u16 = 4;
+pub const LATEST: u16 = 5;
 /// The version of the oldest supported release.
 pub const OLDEST_RELEASED: u16 = 2;
 /// Up to this version, only snapshots state their version. All other headers say 1.
