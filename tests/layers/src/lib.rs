@@ -20,7 +20,7 @@ pub use deploy::{Unit, UnitError};
 pub use formats::{FieldEncoding, field_layouts};
 pub use log_events::{LogFields, add_log_fields};
 pub use manifest::{Edge, Manifest, ManifestError, Workspace};
-pub use modules::{Module, ModulePath, ModuleTree, SourceError, parse, type_name};
+pub use modules::{Module, ModulePath, ModuleTree, SourceError, parse};
 pub use rules::{CRATES, Crate, EXCLUSIVE, IMPURE, Violation, violations};
 pub use signatures::unclear_signatures;
 pub use sources::{IMPURE_CALLS, impure_calls, rust_files};

@@ -115,7 +115,7 @@ pub(crate) fn is_punct(token: &TokenTree, wanted: char) -> bool {
 }
 
 /// The name of the struct, enum, trait or type alias that `item` defines.
-pub fn type_name(item: &Item) -> Option<String> {
+pub(crate) fn type_name(item: &Item) -> Option<String> {
     let name = match item {
         Item::Struct(item) => &item.ident,
         Item::Enum(item) => &item.ident,

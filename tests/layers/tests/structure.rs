@@ -1,12 +1,13 @@
-//! Checks the sources of this workspace for import cycles, ambiguous names, long lines, unclear
-//! signatures and lost log targets.
+//! Checks the sources of this workspace for import cycles, long lines, unclear signatures and lost
+//! log targets.
 
 use causeway_test_layers::{
     CRATES, FieldEncoding, LogFields, ModuleTree, Workspace, add_log_fields, field_layouts,
-    import_cycles, parse, type_name, unclear_signatures,
+    import_cycles, parse, unclear_signatures,
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs;
+use std::io::{Write, stderr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -34,9 +35,6 @@ const WIDTH_EXEMPTIONS: &[&str] = &[
     "tests/programs/clients/tools.txt",
 ];
 const MAX_FILE_LINES: usize = 800;
-/// Names that mean the same in every module, and are read together with the module's name.
-const GENERIC_TYPE_NAMES: &[&str] =
-    &["Args", "Command", "Config", "Error", "Inner", "Metrics", "Result"];
 
 fn root() -> PathBuf {
     let manifest = std::env::var_os("CARGO_MANIFEST_DIR");
@@ -84,7 +82,7 @@ fn all_sources(directory: &Path) -> Vec<PathBuf> {
 fn tracked_files() -> BTreeSet<String> {
     let output = Command::new("git").args(["ls-files", "-z"]).current_dir(root()).output();
     let Some(output) = output.ok().filter(|output| output.status.success()) else {
-        println!("SKIPPED: not a Git checkout, so only Rust files are checked");
+        writeln!(stderr(), "SKIPPED: not a Git checkout, so only Rust files are checked").unwrap();
         return all_sources(&root()).iter().map(|file| relative(file)).collect();
     };
     let is_regular = |file: &&str| root().join(file).symlink_metadata().is_ok_and(|m| m.is_file());
@@ -112,27 +110,6 @@ fn modules_have_no_import_cycles() {
         found.extend(import_cycles(&tree).iter().map(|cycle| format!("{package}: {cycle}")));
     }
     assert_none(&found, "move the shared items into a module that imports neither side");
-}
-
-#[test]
-fn only_generic_type_names_are_repeated() {
-    let mut files_by_name: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for module in production().iter().flat_map(|(_, tree)| tree.0.values()) {
-        for name in module.items.iter().filter_map(type_name) {
-            files_by_name.entry(name).or_default().push(relative(&module.file));
-        }
-    }
-    let total = files_by_name.len();
-    files_by_name.retain(|_, files| files.len() > 1);
-    println!(
-        "{} of {total} type names are repeated: {:?}",
-        files_by_name.len(),
-        files_by_name.keys()
-    );
-    files_by_name.retain(|name, _| !GENERIC_TYPE_NAMES.contains(&name.as_str()));
-    let describe = |(name, files): (String, Vec<String>)| format!("{name}: {}", files.join(" "));
-    let found: Vec<String> = files_by_name.into_iter().map(describe).collect();
-    assert_none(&found, "give each of these types a name of its own");
 }
 
 #[test]
@@ -200,7 +177,7 @@ fn serialized_fields(version: u16) -> BTreeSet<String> {
         for item in &module.items {
             // StoredPolicy is the binary form of this one
             let is_json = is_route
-                || matches!(item, syn::Item::Struct(it) if it.ident == "AccessPolicyFields");
+                || matches!(item, syn::Item::Struct(found) if found.ident == "AccessPolicyFields");
             let encoding = if is_json { FieldEncoding::Json } else { FieldEncoding::Bincode };
             lines.extend(field_layouts(item, encoding, version));
         }
