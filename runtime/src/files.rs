@@ -206,7 +206,7 @@ mod tests {
         check_owner(dir.path()).unwrap();
         check_owner("/").unwrap();
         if std::os::unix::fs::chown(dir.path(), Some(4_000_000), None).is_err() {
-            eprintln!("skipped: only root gives folders away");
+            writeln!(std::io::stderr(), "SKIPPED foreign directory: chown needs root").unwrap();
             return;
         }
         let said = check_owner(dir.path()).unwrap_err().to_string();

@@ -79,6 +79,7 @@ mod tests {
     use super::*;
     use crate::args::CausewayCli;
     use clap::CommandFactory;
+    use std::io::Write;
 
     fn pages() -> tempfile::TempDir {
         let dir = tempfile::tempdir().unwrap();
@@ -122,7 +123,8 @@ mod tests {
         let pages = std::fs::read_dir(dir.path()).unwrap().map(|page| page.unwrap().path());
         let mut groff = std::process::Command::new("groff");
         let Ok(output) = groff.args(["-man", "-Tutf8", "-ww", "-z"]).args(pages).output() else {
-            return eprintln!("skipped: groff is not installed");
+            return writeln!(std::io::stderr(), "SKIPPED manual pages: groff is not installed")
+                .unwrap();
         };
         let warnings = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success() && warnings.is_empty(), "{warnings}");

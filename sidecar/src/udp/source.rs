@@ -172,12 +172,15 @@ impl FlowSource {
 mod tests {
     use super::*;
     use causeway_capture::bind_transparent;
+    use std::io::Write;
 
     #[tokio::test]
     async fn a_reply_socket_takes_a_descriptor_while_a_flow_uses_it() {
         let bound = match bind_transparent("127.0.0.1:0".parse().unwrap()) {
             Ok(bound) => bound,
-            Err(error) => return println!("skipped: {error}"),
+            Err(error) => {
+                return writeln!(std::io::stderr(), "SKIPPED reply socket: {error}").unwrap();
+            }
         };
         let mut source = FlowSource::transparent(TransparentUdp::from_std(bound).unwrap());
         let descriptors = DescriptorBudget::new(1, 0);

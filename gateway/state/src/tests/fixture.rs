@@ -18,6 +18,7 @@ use causeway_store::{Registry, StoreConfig};
 use causeway_transport::gateway::GatewayEndpoint;
 use causeway_transport::{BootstrapEndpoint, Connection, TransportSettings, close, peer_identity};
 use causeway_wire::{CloseCode, alpn};
+use std::io::Write;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -203,7 +204,7 @@ impl Mounted {
         mount.args(["-t", "tmpfs", "-o", &options, "causeway-test"]).arg(dir.path());
         let mounted = mount.output().is_ok_and(|output| output.status.success());
         if !mounted {
-            eprintln!("skipped: no file system can be mounted here, which needs root");
+            writeln!(std::io::stderr(), "SKIPPED small disk: mounting needs root").unwrap();
         }
         mounted.then_some(Self(dir))
     }

@@ -4,6 +4,7 @@ use super::*;
 use causeway_model::{Epoch, ServiceHandle};
 use causeway_wire::Cid;
 use quinn_udp::Transmit;
+use std::io::Write;
 use std::net::UdpSocket;
 
 fn overlay(size: u16) -> Overlay {
@@ -59,7 +60,8 @@ async fn full_transmits_are_joined_whether_or_not_the_host_has_jumbo_frames() {
         overlay.set_gateways(vec![OverlayGateway { node: NodeId(1), addrs }]);
         let socket = overlay.socket();
         if gro.gro_segments() == 1 || socket.max_transmit_segments() == 1 {
-            return println!("SKIPPED: this kernel does not batch UDP");
+            return writeln!(std::io::stderr(), "SKIPPED batches: this kernel does not batch UDP")
+                .unwrap();
         }
         let full = packet(1452).repeat(socket.max_transmit_segments().min(10));
         for contents in [&full, &full, &packet(1452)] {

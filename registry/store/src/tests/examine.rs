@@ -12,6 +12,7 @@ use causeway_catalog::{AllocateVips, Catalog, Command};
 use causeway_model::{NodeId, Revision, VipName};
 use redb::ReadableTable;
 use std::fs::Permissions;
+use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::Arc;
@@ -311,7 +312,7 @@ async fn an_invalid_database_is_reported_as_at_startup() {
     std::fs::write(&path, &whole).unwrap();
     std::fs::set_permissions(&path, Permissions::from_mode(0o000)).unwrap();
     if std::fs::File::open(&path).is_ok() {
-        eprintln!("skipped: a file that may not be read, which root always may");
+        writeln!(std::io::stderr(), "SKIPPED unreadable file: root can read every file").unwrap();
         return;
     }
     let error = &examine(dir.path()).faults[0];
