@@ -1,7 +1,7 @@
 # shellcheck shell=bash
-# Runs the steps of .ci/run and .ci/slow, and summarizes them. The script defines the array
-# `all_steps` and the function `perform NAME`. A step reports what it leaves out by printing
-# "SKIPPED" and the reason.
+# Runs the steps of .ci/quick, .ci/run and .ci/slow, and summarizes them. The script defines the
+# array `all_steps` and the function `perform NAME`. A step reports what it leaves out by printing
+# "SKIPPED" and the reason. With CI=true it then fails, unless .ci/expected-skips has the reason.
 
 suite=${0##*/}
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
@@ -24,6 +24,10 @@ or_skip() { # REASON COMMAND...
 
 skips() { grep -ao '\bSKIPPED[: ].*' "$results/$1.log" | sort -u; } # NAME
 
+unexpected_skips() { # NAME
+    skips "$1" | grep -vEf <(grep -vE '^(#|$)' .ci/expected-skips)
+}
+
 # Sets $outcome. Do not call it in a condition, where bash ignores `set -e`.
 run_step() { # NAME
     local began=$SECONDS log=$results/$1.log status
@@ -43,6 +47,10 @@ run_step() { # NAME
     outcome=passed
     [ -z "$(skips "$1")" ] || outcome=incomplete
     [ "$status" -eq 0 ] || outcome=FAILED
+    if [ "${CI:-}" = true ] && unexpected_skips "$1"; then
+        echo "CI must not skip these: provide what is missing, or list them in .ci/expected-skips"
+        outcome=FAILED
+    fi
     echo "$outcome $((SECONDS - began))" >"$results/$1.result"
     echo "-- $1: $outcome, $((SECONDS - began)) s"
 }
