@@ -22,6 +22,7 @@ use crate::context::{AdminContext, ClusterArgs};
 use crate::error::CliError;
 use anyhow::Result;
 use causeway_api::ApiProblem;
+use causeway_model::ReasonCode;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::sync::atomic::AtomicUsize;
@@ -37,7 +38,12 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Default timeout for a whole request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Error reasons that mean the request never reached a gateway.
-const UNREACHABLE_REASONS: [&str; 4] = ["refused", "connect_timeout", "no_route", "host_not_found"];
+const UNREACHABLE_REASONS: [ReasonCode; 4] = [
+    ReasonCode::Refused,
+    ReasonCode::AdminConnectTimeout,
+    ReasonCode::AdminNoRoute,
+    ReasonCode::HostNotFound,
+];
 /// Maximum size of a response body.
 const MAX_RESPONSE_BYTES: u64 = 64 << 20;
 
@@ -143,7 +149,7 @@ impl AdminClient {
         for _ in &self.addresses {
             let failure = match self.exchange_with(self.address(), request) {
                 Ok(response) => return Ok(response),
-                Err(failure) if UNREACHABLE_REASONS.contains(&failure.reason.as_str()) => failure,
+                Err(failure) if failure.reason.is_any_of(&UNREACHABLE_REASONS) => failure,
                 Err(failure) => return Err(failure.into()),
             };
             let next_cause =
@@ -152,7 +158,9 @@ impl AdminClient {
             self.use_next_gateway();
         }
         Err(first
-            .unwrap_or_else(|| CliError::new("unreachable", "the context has no gateway address"))
+            .unwrap_or_else(|| {
+                CliError::new(ReasonCode::Unreachable, "the context has no gateway address")
+            })
             .into())
     }
 
@@ -182,22 +190,24 @@ impl AdminClient {
         let admin = self.address();
         let failure = match serde_json::from_slice::<ApiProblem>(body).ok() {
             Some(problem) => CliError::new(problem.reason, problem.message),
-            None => CliError::new("not_a_gateway", format!("{admin} returned HTTP {status}"))
-                .cause(
-                    "this is not an admin API response: another program listens there, or a \
+            None => {
+                CliError::new(ReasonCode::NotAGateway, format!("{admin} returned HTTP {status}"))
+                    .cause(
+                        "this is not an admin API response: another program listens there, or a \
                     proxy is in between",
-                )
-                .fix("set --admin to the gateway's --admin address"),
+                    )
+                    .fix("set --admin to the gateway's --admin address")
+            }
         };
         match status {
-            StatusCode::FORBIDDEN if failure.reason == "role-too-low" => failure,
+            StatusCode::FORBIDDEN if failure.reason == ReasonCode::RoleTooLow => failure,
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => failure
                 .cause(format!("the credential of {} was not accepted", self.access.origin))
                 .fix("use the context written by this gateway's cluster: --context NAME"),
             // The route itself is unknown, rather than the requested resource.
-            StatusCode::NOT_FOUND if failure.reason == "not_a_gateway" => failure
+            StatusCode::NOT_FOUND if failure.reason == ReasonCode::NotAGateway => failure
                 .fix("compare the releases shown by `causeway --version` and `causeway status`"),
-            StatusCode::NOT_FOUND if failure.reason == "no-such-path" => failure
+            StatusCode::NOT_FOUND if failure.reason == ReasonCode::NoSuchPath => failure
                 .cause("the gateway's release is older than this command")
                 .fix("upgrade the gateway; `causeway gateways` shows the release of each"),
             _ => failure,

@@ -280,12 +280,12 @@ mod tests {
         let credential = Some(setting.path("credential", "s3cret\n"));
         let mut target =
             ClusterArgs { credential, admin: Some("https://h:1".into()), ..ClusterArgs::default() };
-        assert_eq!(failure(setting.find(&target)).reason, "credential_incomplete");
+        assert_eq!(failure(setting.find(&target)).reason.as_str(), "credential_incomplete");
         target.ca = Some(setting.path("ca.pem", "PEM"));
         let found = setting.find(&target).unwrap().file;
         assert_eq!((found.credential.as_str(), found.ca.as_str()), ("s3cret", "PEM"));
         target.admin = Some("http://h:1".into());
-        assert_eq!(failure(setting.find(&target)).reason, "admin_url");
+        assert_eq!(failure(setting.find(&target)).reason.as_str(), "admin_url");
     }
 
     #[test]
@@ -297,10 +297,10 @@ mod tests {
             ("context_unknown", "available contexts: iad, phx")
         );
         let ambiguous = failure(two.find(&ClusterArgs::default()));
-        assert_eq!(ambiguous.reason, "context_ambiguous");
+        assert_eq!(ambiguous.reason.as_str(), "context_ambiguous");
         assert!(ambiguous.causes[0].ends_with(": iad, phx"), "{ambiguous:?}");
         assert_eq!(
-            failure(Setting::new(&[], None).find(&ClusterArgs::default())).reason,
+            failure(Setting::new(&[], None).find(&ClusterArgs::default())).reason.as_str(),
             "context_none"
         );
         assert!(

@@ -1,11 +1,13 @@
 //! The error type shown to operators: what failed, why, and what to try.
 
+use causeway_model::{MaybeKnown, ReasonCode};
+
 /// A command failure. `Display` shows only the message, and the error report adds the rest.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub(crate) struct CliError {
     /// Stable identifier, the same as in logs and API responses.
-    pub(crate) reason: String,
+    pub(crate) reason: MaybeKnown<ReasonCode>,
     /// What failed, with the relevant name and value.
     pub(crate) message: String,
     /// Known causes.
@@ -16,7 +18,10 @@ pub(crate) struct CliError {
 
 impl CliError {
     /// Creates an error without causes or fixes.
-    pub(crate) fn new(reason: impl Into<String>, message: impl Into<String>) -> Self {
+    pub(crate) fn new(
+        reason: impl Into<MaybeKnown<ReasonCode>>,
+        message: impl Into<String>,
+    ) -> Self {
         Self {
             reason: reason.into(),
             message: message.into(),
@@ -45,10 +50,15 @@ impl CliError {
 
 /// Whether a command that keeps running should try again after `error`.
 pub(crate) fn is_temporary(error: &anyhow::Error) -> bool {
-    const PERMANENT_REASONS: [&str; 4] =
-        ["unauthorized", "role-too-low", "invalid-request", "no-such-path"];
-    let reason = error.downcast_ref::<CliError>().map(|failure| failure.reason.as_str());
-    reason.is_none_or(|reason| !PERMANENT_REASONS.contains(&reason))
+    const PERMANENT_REASONS: [ReasonCode; 4] = [
+        ReasonCode::Unauthorized,
+        ReasonCode::RoleTooLow,
+        ReasonCode::InvalidRequest,
+        ReasonCode::NoSuchPath,
+    ];
+    error
+        .downcast_ref::<CliError>()
+        .is_none_or(|failure| !failure.reason.is_any_of(&PERMANENT_REASONS))
 }
 
 /// The error for `what` on a system other than Linux.

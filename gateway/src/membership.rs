@@ -49,7 +49,7 @@ pub(crate) async fn run(state: GatewayState) -> Result<(), CommandRefusal> {
             }
             if let Err(error) = reconcile(&state.replica, &state.siblings, &catalog).await {
                 tracing::debug!(
-                    reason = error.reason(),
+                    reason = error.reason().as_str(),
                     "registry membership is not up to date yet: {error}"
                 );
             }

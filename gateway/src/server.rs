@@ -15,7 +15,8 @@ use causeway_gateway_links as links;
 use causeway_gateway_sessions as sessions;
 use causeway_gateway_state::revalidation::wait_until_untrusted;
 use causeway_gateway_state::{ClusterPeers, GatewayState};
-use causeway_model::{GatewayRole, NodeId, SpiffeId, SpiffeRole, TrustDomain};
+use causeway_model::{GatewayRole, NodeId, ReasonCode, SpiffeId, SpiffeRole, TrustDomain};
+use causeway_runtime::{InSpan, log_span};
 use causeway_transport::gateway::allow_gateway_streams;
 use causeway_transport::{
     Connection, Incoming, PeerError, alpn, close, close_reason, close_reason_text, peer_identity,
@@ -92,20 +93,25 @@ pub(crate) async fn run(state: GatewayState, peers: ClusterPeers) {
     let stop = state.tasks.token();
     let mut admission = HandshakeAdmission::new(&state);
     while let Some(Some((incoming, slot))) = stop.run_until_cancelled(admission.next()).await {
+        let remote = incoming.remote_address();
         // Futures are boxed here and in `dispatch`, so that each of thousands of tasks only holds
         // the one that it is running.
         let handshake = Box::pin(handshake(state.clone(), incoming, slot));
         let tasks = &state.tasks;
         let state = state.clone();
         let peers = peers.clone();
-        tasks.spawn("control connection", async move {
+        let serve = async move {
             let Some(connection) = handshake.await else { return };
             if let Err((code, message)) = dispatch(&state, &peers, &connection).await {
                 let remote = connection.remote_address();
-                tracing::warn!(%remote, reason = code.reason(), "connection refused: {message}");
+                tracing::warn!(
+                    %remote, reason = code.reason().as_str(),
+                    "connection refused: {message}"
+                );
                 close(&connection, code, &message);
             }
-        });
+        };
+        tasks.spawn("control connection", serve.in_span(move || log_span!("connection", %remote)));
     }
     // The endpoint is only closed when the process shuts down.
     stop.cancelled().await;
@@ -134,7 +140,7 @@ async fn handshake(
             let cause = close_reason_text(&error);
             // Expected failures: a gateway dials several addresses and keeps one, and a starting
             // gateway lacks some trust bundles.
-            if close_reason(&error) == "closed-by-peer"
+            if close_reason(&error) == ReasonCode::ClosedByPeer
                 || !state.status.readiness_blockers().is_empty()
             {
                 tracing::debug!(%remote, cause, "handshake failed");
@@ -170,6 +176,11 @@ async fn dispatch(
         Err(error) => return Err((CloseCode::WrongIdentity, error.to_string())),
     };
     let client = admit(protocol, identity.as_ref(), &state.replica.node.cluster().trust_domain)?;
+    tracing::debug!(
+        ?protocol,
+        identity = identity.as_ref().map(tracing::field::display),
+        "accepted a connection"
+    );
     // All three protocols accept anonymous clients, so they share one limit.
     let _anonymous = match client {
         ClientRole::Anonymous => Some(

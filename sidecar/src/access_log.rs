@@ -5,6 +5,7 @@
 
 mod abandonment;
 mod combined;
+mod debug_lines;
 mod dry_run;
 mod http_fields;
 mod line;
@@ -21,12 +22,15 @@ pub(crate) use request_wait::{AwaitedStep, CallerExit, RequestWait};
 
 use crate::load_balancing::EndpointPick;
 use crate::metrics::{DirectionMetrics, FlowCounters, SidecarMetrics, TrafficDirection};
-use crate::peer::{PeerConnection, PeerTarget};
+use crate::peer::{PeerTarget, StreamPeer};
 use crate::quic_stream::RelayEnd;
 use crate::trace::RecordTrace;
 use causeway_http::{BodyProgress, HttpRefusal, RefusingHop, WatchedBody};
-use causeway_model::{ClusterId, Locality, Protocol, ServiceName, SpiffeId, WorkloadId};
+use causeway_model::{
+    ClusterId, Locality, Protocol, ReasonCode, ServiceName, SpiffeId, WorkloadId,
+};
 use causeway_runtime::DrainGuard;
+use causeway_runtime::logs::{enter_span, is_debug_enabled};
 use causeway_wire::CloseCode;
 use causeway_wire::data::WorkloadDescription;
 use causeway_wire::telemetry::outside::{OutsideCounts, OutsideHost};
@@ -115,7 +119,7 @@ pub(crate) struct AccessLogEntry {
     /// Time until the connection was accepted.
     connect_time: Option<Duration>,
     /// Why it ended.
-    reason: &'static str,
+    reason: ReasonCode,
     /// Whether the `tcp-reset` of a connection came from the called application.
     is_reset_by_server: bool,
     /// Details about the end for the operator; may be empty.
@@ -195,7 +199,7 @@ impl AccessLogEntry {
             datagrams: None,
             attempts: 0,
             connect_time: None,
-            reason: "cut-short",
+            reason: ReasonCode::CutShort,
             detail: String::new(),
             dry_run: OnceLock::new(),
             descriptor: None,
@@ -326,13 +330,13 @@ impl AccessLogEntry {
     }
 
     /// Sets why it ended.
-    pub(crate) fn set_reason(&mut self, reason: &'static str) {
+    pub(crate) fn set_reason(&mut self, reason: ReasonCode) {
         self.reason = reason;
     }
 
     /// Records how the relay to `peer` ended. If this side closed the QUIC connection, logs that
     /// cause instead.
-    pub(crate) fn record_relay_end(&mut self, end: RelayEnd, peer: &PeerConnection) {
+    pub(crate) fn record_relay_end(&mut self, end: RelayEnd, peer: &StreamPeer) {
         if let Some(pick) = self.pick() {
             pick.record_end(end, self.meter.bytes());
         }
@@ -356,7 +360,7 @@ impl AccessLogEntry {
         // an endpoint may have been picked before the first request arrived
         self.meter.pick = None;
         self.kind = LogEntryKind::HttpConnection;
-        self.set_reason(CloseCode::Done.reason());
+        self.set_reason(ReasonCode::Done);
     }
 
     /// Records an unparsable request on an HTTP connection, which then gets a log line of its own.
@@ -379,6 +383,9 @@ impl AccessLogEntry {
         http.read_request(headers, self.metrics.access_log.is_combined());
         self.http = Some(Box::new(http));
         self.trace.read_headers(headers, self.metrics.tracer.get().map(|tracer| tracer.sampler));
+        if is_debug_enabled() {
+            self.debug_request();
+        }
     }
 
     /// Records the response head from the endpoint or the application.
@@ -390,6 +397,9 @@ impl AccessLogEntry {
             let may_be_endless =
                 length.is_none() && timeout.is_none() && http.peer_refusal.is_none();
             self.meter.pick.iter().for_each(|pick| pick.record_head(may_be_endless));
+        }
+        if is_debug_enabled() {
+            self.debug_response();
         }
     }
 
@@ -427,7 +437,7 @@ impl AccessLogEntry {
     }
 
     /// Records why it failed.
-    pub(crate) fn record_failure(&mut self, reason: &'static str, detail: &impl ToString) {
+    pub(crate) fn record_failure(&mut self, reason: ReasonCode, detail: &impl ToString) {
         self.reason = reason;
         self.detail = detail.to_string();
     }
@@ -437,6 +447,9 @@ impl Drop for AccessLogEntry {
     fn drop(&mut self) {
         self.kind.counters(&self.meter.totals).1.dec();
         if self.kind == LogEntryKind::HttpConnection {
+            if is_debug_enabled() {
+                self.debug_end(None, self.age());
+            }
             return;
         }
         if self.kind == LogEntryKind::Connection {
@@ -451,10 +464,15 @@ impl Drop for AccessLogEntry {
             AttemptRole::Mirror => self.metrics.traffic.record_mirror(&record),
             AttemptRole::Used | AttemptRole::Unused => self.metrics.traffic.record(&record),
         };
+        // an entry may be dropped anywhere, and its outcome may eject the endpoint
+        let _span = enter_span(&|| self.log_span()());
         if let Some(pick) = self.pick()
             && record.parties.protocol != Protocol::Udp
         {
-            pick.record_outcome(failure, self.reason == CloseCode::Done.reason());
+            pick.record_outcome(failure, self.reason == ReasonCode::Done);
+        }
+        if is_debug_enabled() {
+            self.debug_end(failure, duration);
         }
         self.export_span(failure, duration);
         self.write_line(failure, duration);

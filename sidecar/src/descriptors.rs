@@ -24,11 +24,6 @@ pub(crate) struct DescriptorLimitError {
     limit: u64,
 }
 
-impl DescriptorLimitError {
-    /// The stable reason for logs and metrics.
-    pub(crate) const REASON: &str = "no-descriptors";
-}
-
 impl DescriptorBudget {
     /// The process limit minus `reserved`, but at least one.
     pub(crate) fn for_process(reserved: u32) -> Self {

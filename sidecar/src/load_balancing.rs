@@ -15,9 +15,9 @@ pub(crate) use port_balancer::{DETECTION_TIMEOUT, PortBalancer};
 
 use crate::config::BalanceConfig;
 use crate::metrics::BalanceMetrics;
-use crate::peer::{PeerConnection, PeerTarget, TIMED_OUT};
+use crate::peer::{PeerConnection, PeerTarget};
 use causeway_balance::{EndpointFault, SuspectClusters};
-use causeway_model::{ClusterId, PortKey, ServiceName};
+use causeway_model::{ClusterId, PortKey, ReasonCode, ServiceName};
 use causeway_wire::CloseCode;
 use cluster_rtt::ClusterRtts;
 use parking_lot::Mutex;
@@ -289,11 +289,11 @@ impl LoadBalancers {
     pub(crate) fn record_connect_failure(
         &self,
         target: PeerTarget,
-        reason: &str,
+        reason: ReasonCode,
         began: Instant,
         snapshot: &ReceiveSnapshot,
     ) {
-        if reason != TIMED_OUT {
+        if reason != ReasonCode::TimedOut {
             if CloseCode::from_reason(reason).is_some_and(|code| code != CloseCode::GoingAway) {
                 self.record_activity(target.cluster(), None);
             }

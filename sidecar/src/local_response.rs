@@ -2,10 +2,9 @@
 
 use crate::access_log::{AccessLogEntry, grpc_status};
 use bytes::Bytes;
-use causeway_http::{HttpRefusal, RATE_LIMITED, RefusingHop, is_grpc};
-use causeway_model::RequestPathError;
+use causeway_http::{HttpRefusal, RefusingHop, is_grpc};
+use causeway_model::{ReasonCode, RequestPathError};
 use causeway_policy::route::{InjectedAbort, RedirectResponse, RewriteError};
-use causeway_wire::CloseCode;
 use http::header::{CONTENT_LENGTH, LOCATION, RETRY_AFTER};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use std::time::Duration;
@@ -25,7 +24,7 @@ pub(crate) struct LocalResponse {
 }
 
 impl LocalResponse {
-    pub(crate) fn new(reason: &'static str, text: &impl ToString) -> Self {
+    pub(crate) fn new(reason: ReasonCode, text: &impl ToString) -> Self {
         Self {
             refusal: HttpRefusal { reason, text: text.to_string() },
             status: None,
@@ -70,12 +69,15 @@ impl LocalResponse {
         let seconds = left.as_secs() + u64::from(left.subsec_nanos() > 0);
         Self {
             headers: vec![(RETRY_AFTER, HeaderValue::from(seconds))],
-            ..Self::new(RATE_LIMITED, &"the route's rateLimit is exceeded")
+            ..Self::new(ReasonCode::RateLimited, &"the route's rateLimit is exceeded")
         }
     }
 
     pub(crate) fn aborted(abort: InjectedAbort) -> Self {
-        let local = Self::new("fault-injected", &"the route's faultInjection aborted this request");
+        let local = Self::new(
+            ReasonCode::FaultInjected,
+            &"the route's faultInjection aborted this request",
+        );
         match abort {
             InjectedAbort::Http(status) => Self { status: Some(status), ..local },
             InjectedAbort::Grpc(code) => {
@@ -85,7 +87,7 @@ impl LocalResponse {
     }
 
     pub(crate) fn redirected(redirect: RedirectResponse) -> Self {
-        let local = Self::new("redirected", &"redirected by the route");
+        let local = Self::new(ReasonCode::Redirected, &"redirected by the route");
         Self {
             status: Some(redirect.status),
             headers: vec![(LOCATION, redirect.location)],
@@ -95,7 +97,8 @@ impl LocalResponse {
 
     /// The response to a CORS preflight request.
     pub(crate) fn preflight(headers: Vec<(HeaderName, HeaderValue)>) -> Self {
-        let local = Self::new("cors", &"preflight request answered by the route's cors settings");
+        let local =
+            Self::new(ReasonCode::Cors, &"preflight request answered by the route's cors settings");
         Self { status: Some(StatusCode::OK), headers, ..local }
     }
 }
@@ -114,7 +117,7 @@ impl From<RewriteError> for LocalResponse {
 
 /// The prefix of a denial response's body.
 pub(crate) fn denial_prefix() -> String {
-    format!("{}: ", CloseCode::Denied.reason())
+    format!("{}: ", ReasonCode::Denied)
 }
 
 /// How a response from the mesh reports an error.

@@ -15,6 +15,7 @@ use crate::log_sampling::AccessLogSampler;
 use crate::trace::Tracer;
 use causeway_control::{ClusterNames, DryRunBuffer};
 use causeway_jwks::JwksMetrics;
+use causeway_model::ReasonCode;
 use causeway_runtime::metric_set;
 use causeway_telemetry::TrafficSink;
 use prometheus_client::metrics::counter::Counter;
@@ -161,17 +162,17 @@ impl SidecarMetricHandles {
         Arc::clone(&self.directions[direction as usize])
     }
 
-    pub(crate) fn record_outcome(&self, direction: TrafficDirection, reason: &'static str) {
-        let labels = [("direction", direction.as_str()), ("reason", reason)];
+    pub(crate) fn record_outcome(&self, direction: TrafficDirection, reason: ReasonCode) {
+        let labels = [("direction", direction.as_str()), ("reason", reason.as_str())];
         self.proxy.outcomes.get_or_create(&labels).inc();
     }
 
-    pub(crate) fn connect_failed(&self, reason: &'static str) {
-        self.proxy.connect_failures.get_or_create(&[("reason", reason)]).inc();
+    pub(crate) fn connect_failed(&self, reason: ReasonCode) {
+        self.proxy.connect_failures.get_or_create(&[("reason", reason.as_str())]).inc();
     }
 
-    pub(crate) fn peer_refused(&self, reason: &'static str) {
-        self.proxy.peers_refused.get_or_create(&[("reason", reason)]).inc();
+    pub(crate) fn peer_refused(&self, reason: ReasonCode) {
+        self.proxy.peers_refused.get_or_create(&[("reason", reason.as_str())]).inc();
     }
 }
 
@@ -190,7 +191,7 @@ mod tests {
         let mut access =
             AccessLogEntry::for_connection(TrafficDirection::Inbound, &metrics, drain.guard());
         access.meter.add_to_mesh(5);
-        access.set_reason("done");
+        access.set_reason(ReasonCode::Done);
         assert_eq!((drain.live(), metrics.direction(TrafficDirection::Inbound).open.get()), (1, 1));
         drop(access);
         assert_eq!(drain.live(), 0);

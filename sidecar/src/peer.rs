@@ -5,36 +5,40 @@ mod half_closed;
 pub(crate) mod hello;
 mod identity_header;
 mod liveness;
+mod local_ingress;
 mod membership;
 mod stalled_readers;
+mod stream_peer;
 mod target;
 mod trust;
 
 pub(crate) use direct_paths::{DirectPaths, own_addresses};
+pub(crate) use local_ingress::LocalIngress;
 pub(crate) use membership::{InstanceDiscovery, MeshMembership};
 pub(crate) use stalled_readers::{SpareWindows, StalledReaders};
+pub(crate) use stream_peer::StreamPeer;
 pub(crate) use target::PeerTarget;
 pub(crate) use trust::{LocalClose, TrustGuard, TrustMonitor};
 
 use crate::udp::FlowTable;
 use causeway_control::AddressWatch;
-use causeway_http::StallTracker;
 use causeway_identity::{MAX_CLOCK_SKEW, not_after};
-use causeway_model::{ClusterId, Locality, SpiffeId, WorkloadId};
+use causeway_model::{ClusterId, Locality, ReasonCode, SpiffeId, WorkloadId};
 use causeway_policy::Caller;
+use causeway_runtime::InSpan;
 use causeway_runtime::clock::next_tick;
+use causeway_runtime::logs::current_span;
 use causeway_runtime::workers::spawn_in_place;
 use causeway_transport::{
-    Connection, ConnectionError, Overlay, OverlayEndpoint, ZeroRttAccepted, close_reason,
-    peer_chain,
+    Connection, ConnectionError, FrameError, Overlay, OverlayEndpoint, ZeroRttAccepted,
+    close_reason, peer_chain,
 };
 use causeway_wire::data::{
-    CompressedServices, DataHello, DataMessage, HTTP_SIGNALS, LARGE_PACKETS, STRIPES,
-    WorkloadDescription,
+    CompressedServices, DataHello, DataMessage, LARGE_PACKETS, STRIPES, WorkloadDescription,
 };
 use causeway_wire::{CloseCode, Message};
-use futures_util::FutureExt;
 use futures_util::future::Shared;
+use futures_util::{FutureExt, TryFutureExt};
 use half_closed::HalfClosedStreams;
 use identity_header::IdentityHeader;
 use liveness::ConnectionLiveness;
@@ -49,8 +53,6 @@ use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 
-/// The reason that [`close_reason`] gives for a connection that timed out.
-pub(crate) const TIMED_OUT: &str = "timed-out";
 /// How often a connection is checked for idleness.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// The same for a superseded connection.
@@ -125,7 +127,7 @@ pub(crate) struct PeerConnection {
 
 /// Counts a stream toward a peer's load until dropped.
 #[derive(Debug)]
-pub(crate) struct StreamLease(Arc<PeerConnection>);
+pub(crate) struct StreamLease(StreamPeer);
 
 impl PeerConnection {
     /// Whether an expected reply from the peer is overdue.
@@ -137,11 +139,13 @@ impl PeerConnection {
     pub(crate) fn signal(&self, message: impl Into<DataMessage>) {
         let connection = self.connection.clone();
         let frame = message.into().to_frame();
-        tokio::spawn(async move {
-            let (mut send, _) = connection.open_bi().await.ok()?;
-            send.write_chunk(frame.ok()?).await.ok()?;
-            send.finish().ok()
-        });
+        let send = async move {
+            let (mut send, _) = connection.open_bi().await.map_err(FrameError::Connection)?;
+            send.write_chunk(frame?).await?;
+            send.finish().map_err(FrameError::from)
+        };
+        let send = send.inspect_err(|error| tracing::debug!(%error, "cannot signal the peer"));
+        tokio::spawn(send.in_span(current_span()));
     }
 
     /// The client's addresses; empty if the registry has not confirmed any.
@@ -226,11 +230,6 @@ impl PeerConnection {
     /// Sets whether a resumed connection's handshake is overdue.
     pub(crate) fn set_suspect(&self, suspect: bool) {
         self.suspect.send_replace(suspect);
-    }
-
-    /// Whether the peer supports [`HTTP_SIGNALS`].
-    pub(crate) fn supports_http_signals(&self) -> bool {
-        self.protocol >= HTTP_SIGNALS
     }
 
     /// Whether the connection is neither closed nor expired.
@@ -382,7 +381,7 @@ impl PeerConnection {
     }
 
     /// The stable reason for the close, whichever side initiated it.
-    pub(crate) fn reason(&self, end: &ConnectionError) -> &'static str {
+    pub(crate) fn reason(&self, end: &ConnectionError) -> ReasonCode {
         self.local_close()
             .map_or_else(|| close_reason(end), |local_close| local_close.code.reason())
     }
@@ -397,7 +396,7 @@ impl PeerConnection {
         if self.streams.fetch_add(1, Relaxed) == 0 {
             self.first_stream.notify_one();
         }
-        StreamLease(Arc::clone(self))
+        StreamLease(StreamPeer::Sidecar(Arc::clone(self)))
     }
 
     /// Waits for the connection to close. Closes it when the instance is gone, or when it has no
@@ -415,7 +414,9 @@ impl PeerConnection {
             None
         };
         // a task of its own, because it delivers what arrived before the connection closed
-        spawn_in_place(Arc::clone(self.readers.flow_control()).run(large_packets));
+        let flow_control = Arc::clone(self.readers.flow_control()).run(large_packets);
+        let target = PeerTarget::Endpoint(self.cluster, self.instance);
+        spawn_in_place(flow_control.in_span(move || target.log_span()));
         let same = self.cluster == membership.cluster && self.instance != membership.instance;
         let guard = same.then(|| {
             membership.direct_paths.add(self.instance, &self.identity, &self.connection, direct)
@@ -476,23 +477,23 @@ impl PeerConnection {
     }
 }
 
-impl StallTracker for PeerConnection {
-    fn track_stall(&self) -> impl Future<Output = Infallible> + Send {
-        self.readers.track_stall()
-    }
-}
-
 impl StreamLease {
+    /// For a stream in memory, which has no connection to keep open.
+    pub(crate) fn in_process(ingress: Arc<LocalIngress>) -> Self {
+        Self(StreamPeer::Ingress(ingress))
+    }
+
     /// The leased peer.
-    pub(crate) fn peer(&self) -> &Arc<PeerConnection> {
+    pub(crate) fn peer(&self) -> &StreamPeer {
         &self.0
     }
 }
 
 impl Drop for StreamLease {
     fn drop(&mut self) {
-        *self.0.last_used.lock() = Instant::now();
-        self.0.streams.fetch_sub(1, Relaxed);
+        let Some(peer) = self.0.sidecar() else { return };
+        *peer.last_used.lock() = Instant::now();
+        peer.streams.fetch_sub(1, Relaxed);
     }
 }
 

@@ -3,6 +3,7 @@
 
 use crate::wake_filter::WakeFilter;
 use bytes::Bytes;
+use causeway_model::ReasonCode;
 use causeway_transport::{
     ConnectionError, DataRecvStream, DataSendStream, ReadError, ResetError, VarInt, WriteError,
     close_reason,
@@ -224,29 +225,30 @@ pub(crate) enum RelayEnd {
     /// The peer reset the stream, or stopped reading it.
     Stream(u64),
     /// The QUIC connection is gone.
-    Connection(&'static str),
+    Connection(ReasonCode),
     /// The idle timeout expired.
     Idle,
 }
 
 impl RelayEnd {
     /// The stable reason for logs and metrics.
-    pub(crate) fn reason(self) -> &'static str {
+    pub(crate) fn reason(self) -> ReasonCode {
         match self {
-            Self::Done => "done",
-            Self::TcpReset => CloseCode::TcpReset.reason(),
+            Self::Done => ReasonCode::Done,
+            Self::TcpReset => ReasonCode::TcpReset,
             // both sides log the same reason for what the application did
             Self::Stream(code) => {
-                CloseCode::from_code(code).map_or("stream-reset", CloseCode::reason)
+                CloseCode::from_code(code).map_or(ReasonCode::StreamReset, CloseCode::reason)
             }
             Self::Connection(reason) => reason,
-            Self::Idle => "idle-timeout",
+            Self::Idle => ReasonCode::IdleTimeout,
         }
     }
 }
 
 impl From<io::Error> for RelayEnd {
-    fn from(_: io::Error) -> Self {
+    fn from(error: io::Error) -> Self {
+        tracing::debug!(%error, "the TCP connection failed");
         Self::TcpReset
     }
 }
@@ -262,7 +264,7 @@ impl From<ReadError> for RelayEnd {
         match error {
             ReadError::Reset(code) => Self::Stream(code.into_inner()),
             ReadError::ConnectionLost(error) => error.into(),
-            _ => Self::Connection("stream-closed"),
+            _ => Self::Connection(ReasonCode::StreamClosed),
         }
     }
 }
@@ -272,7 +274,7 @@ impl From<WriteError> for RelayEnd {
         match error {
             WriteError::Stopped(code) => Self::Stream(code.into_inner()),
             WriteError::ConnectionLost(error) => error.into(),
-            _ => Self::Connection("stream-closed"),
+            _ => Self::Connection(ReasonCode::StreamClosed),
         }
     }
 }

@@ -173,7 +173,7 @@ fn an_api_error_keeps_its_reason_and_message() {
     assert_eq!(refused, expected);
     let wrong = server.api_with("other", &pem(&server.ca));
     let refused = failure(wrong.get::<Value>("/v1/echo/a"));
-    assert_eq!(refused.reason, "credential");
+    assert_eq!(refused.reason.as_str(), "credential");
     assert!(refused.causes[0].contains("context iad"), "{refused:?}");
 }
 
@@ -181,9 +181,9 @@ fn an_api_error_keeps_its_reason_and_message() {
 fn a_server_that_is_not_an_admin_api_is_recognized() {
     let server = Server::start();
     let no_such_path = failure(server.api().get::<Value>("/v2/status"));
-    assert_eq!(no_such_path.reason, "not_a_gateway");
+    assert_eq!(no_such_path.reason.as_str(), "not_a_gateway");
     assert!(no_such_path.message.contains("404"), "{no_such_path:?}");
-    assert_eq!(failure(server.api().get::<Value>("/v1/html")).reason, "not_a_gateway");
+    assert_eq!(failure(server.api().get::<Value>("/v1/html")).reason.as_str(), "not_a_gateway");
 }
 
 #[test]
@@ -191,7 +191,7 @@ fn another_clusters_certificate_is_refused_and_the_context_named() {
     let server = Server::start();
     let other = server.api_with("s3cret", &pem(&ca("iad.mesh", SystemTime::now())));
     let refused = failure(other.get::<Value>("/v1/echo/a"));
-    assert_eq!(refused.reason, "certificate");
+    assert_eq!(refused.reason.as_str(), "certificate");
     assert!(refused.causes[0].contains("context iad"), "{refused:?}");
 }
 
@@ -200,7 +200,7 @@ fn an_expired_certificate_points_at_the_clocks() {
     let made = SystemTime::now() - Duration::from_secs(7200);
     let server = Server::start_with("127.0.0.1", made);
     let refused = failure(server.api().get::<Value>("/v1/echo/a"));
-    assert_eq!(refused.reason, "certificate");
+    assert_eq!(refused.reason.as_str(), "certificate");
     assert!(refused.fixes[0].contains("clocks"), "{refused:?}");
 }
 
@@ -208,7 +208,7 @@ fn an_expired_certificate_points_at_the_clocks() {
 fn a_certificate_for_another_name_is_refused() {
     let server = Server::start_with("192.0.2.1", SystemTime::now());
     let refused = failure(server.api().get::<Value>("/v1/echo/a"));
-    assert_eq!(refused.reason, "certificate");
+    assert_eq!(refused.reason.as_str(), "certificate");
     assert!(refused.fixes[0].contains("--admin"), "{refused:?}");
 }
 
@@ -224,10 +224,13 @@ fn a_closed_port_and_a_server_without_tls_are_reported() {
         stream.read_exact(&mut hello).unwrap();
         stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").unwrap();
     });
-    assert_eq!(failure(api_at(&url, "x", &ca).get::<Value>("/v1/status")).reason, "not_tls");
+    assert_eq!(
+        failure(api_at(&url, "x", &ca).get::<Value>("/v1/status")).reason.as_str(),
+        "not_tls"
+    );
     talking.join().unwrap();
     let refused = failure(api_at(&url, "x", &ca).get::<Value>("/v1/status"));
-    assert_eq!(refused.reason, "refused");
+    assert_eq!(refused.reason.as_str(), "refused");
     assert!(refused.message.contains(&url) && refused.fixes[0].contains("running"), "{refused:?}");
 }
 
@@ -245,21 +248,21 @@ fn the_client_fails_over_to_another_gateway_of_the_context() {
     assert_eq!(api.address(), gone);
     let refused =
         failure(api_with_more(&gone, &[&gone], "x", &pem(&server.ca)).get::<Value>("/v1/status"));
-    assert_eq!(refused.reason, "refused");
+    assert_eq!(refused.reason.as_str(), "refused");
     assert!(
         refused.causes.iter().any(|cause| cause.contains("is also unreachable")),
         "{refused:?}"
     );
     let unauthorized =
         failure(api_with_more(&there, &[&gone], "x", &pem(&server.ca)).get::<Value>("/v1/echo/a"));
-    assert_eq!(unauthorized.reason, "credential", "what was answered counts");
+    assert_eq!(unauthorized.reason.as_str(), "credential", "what was answered counts");
 }
 
 #[test]
 fn a_request_without_a_response_times_out() {
     let server = Server::start();
     let request = AdminRequest::get("/v1/slow").timeout(Duration::from_millis(200));
-    assert_eq!(failure(server.api().send::<Value>(&request)).reason, "timeout");
+    assert_eq!(failure(server.api().send::<Value>(&request)).reason.as_str(), "timeout");
 }
 
 #[test]
@@ -283,7 +286,7 @@ fn a_watch_yields_one_event_per_line_until_it_ends() {
 fn a_watch_ends_with_an_error_when_the_line_is_not_an_event() {
     let server = Server::start();
     let mut watch = server.api().watch(&AdminRequest::get("/v1/html")).unwrap();
-    assert_eq!(failure(watch.next::<ServiceEvent>()).reason, "watch_ended");
+    assert_eq!(failure(watch.next::<ServiceEvent>()).reason.as_str(), "watch_ended");
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Converts transport errors into messages with a cause and a suggested fix.
 
 use crate::error::CliError;
+use causeway_model::ReasonCode;
 use rustls::{CertificateError, Error as TlsError};
 use std::io::{self, ErrorKind};
 use ureq::{Error, Timeout};
@@ -21,8 +22,10 @@ pub(super) fn explain(url: &str, origin: &str, error: &Error) -> CliError {
         }
         Error::Rustls(error) => explain_tls(url, origin, error),
         Error::Timeout(which) => explain_timeout(url, *which),
-        Error::HostNotFound => unreachable("host_not_found", url, "the host name does not resolve")
-            .fix("check the spelling, or pass --admin with an IP address"),
+        Error::HostNotFound => {
+            unreachable(ReasonCode::HostNotFound, url, "the host name does not resolve")
+                .fix("check the spelling, or pass --admin with an IP address")
+        }
         Error::BadUri(what) => CliError::new("admin_url", format!("invalid address {url}"))
             .cause(format!("not a URL: {what}"))
             .fix("use https://HOST:PORT"),
@@ -30,24 +33,24 @@ pub(super) fn explain(url: &str, origin: &str, error: &Error) -> CliError {
         | Error::Protocol(_)
         | Error::LargeResponseHeader(..)
         | Error::BodyExceedsLimit(_) => CliError::new(
-            "not_a_gateway",
+            ReasonCode::NotAGateway,
             format!("{url} did not return a valid admin API response"),
         )
         .cause(error.to_string())
         .fix("compare the releases: run `causeway --version` here and on the gateway")
         .fix("check that this is the admin address, not the telemetry address or another program"),
-        other => unreachable("unreachable", url, other.to_string()).fix(RUNNING_HINT),
+        other => unreachable(ReasonCode::Unreachable, url, other.to_string()).fix(RUNNING_HINT),
     }
 }
 
-fn unreachable(reason: &str, url: &str, cause: impl Into<String>) -> CliError {
+fn unreachable(reason: ReasonCode, url: &str, cause: impl Into<String>) -> CliError {
     CliError::new(reason, format!("cannot reach the gateway at {url}")).cause(cause)
 }
 
 fn explain_io(url: &str, error: &io::Error) -> CliError {
     match error.kind() {
         ErrorKind::ConnectionRefused => unreachable(
-            "refused",
+            ReasonCode::Refused,
             url,
             "connection refused: nothing is listening there",
         )
@@ -55,32 +58,36 @@ fn explain_io(url: &str, error: &io::Error) -> CliError {
         .fix("if its --admin address changed, copy its context file again or pass --admin URL"),
         ErrorKind::TimedOut | ErrorKind::WouldBlock => explain_timeout(url, Timeout::Connect),
         ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable => {
-            unreachable("no_route", url, error.to_string())
+            unreachable(ReasonCode::AdminNoRoute, url, error.to_string())
                 .fix("check this machine's routes and VPN")
         }
         ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::ConnectionAborted => {
-            unreachable("closed", url, "the connection closed before a response arrived").fix(
+            let cause = "the connection closed before a response arrived";
+            unreachable(ReasonCode::Closed, url, cause).fix(
                 "the gateway may be shutting down, or this is not its admin address; see its log",
             )
         }
-        _ => unreachable("unreachable", url, error.to_string()).fix(RUNNING_HINT),
+        _ => unreachable(ReasonCode::Unreachable, url, error.to_string()).fix(RUNNING_HINT),
     }
 }
 
 fn explain_timeout(url: &str, which: Timeout) -> CliError {
     match which {
         Timeout::Connect | Timeout::Resolve => {
-            unreachable("connect_timeout", url, "connect timed out")
+            unreachable(ReasonCode::AdminConnectTimeout, url, "connect timed out")
                 .fix("check for a firewall in between: the admin port is TCP, usually 7444")
                 .fix(RUNNING_HINT)
         }
-        _ => CliError::new("timeout", format!("the gateway at {url} did not respond in time"))
-            .cause("the connection is established, but the request did not complete")
-            .fix(
-                "the registry may have lost quorum; try another gateway: `causeway status --admin \
+        _ => CliError::new(
+            ReasonCode::Timeout,
+            format!("the gateway at {url} did not respond in time"),
+        )
+        .cause("the connection is established, but the request did not complete")
+        .fix(
+            "the registry may have lost quorum; try another gateway: `causeway status --admin \
                 URL --credential FILE`",
-            )
-            .fix("the change may still have been applied: check before retrying"),
+        )
+        .fix("the change may still have been applied: check before retrying"),
     }
 }
 

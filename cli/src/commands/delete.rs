@@ -9,10 +9,8 @@ use crate::error::CliError;
 use crate::output;
 use anyhow::Result;
 use causeway_documents::stored_kinds;
+use causeway_model::ReasonCode;
 use std::cmp::Reverse;
-
-/// The error reason for a resource that does not exist.
-const NOT_FOUND_REASON: &str = "resource-unknown";
 
 const AFTER_HELP: &str = "With -f, the resources named in the documents are deleted kind by kind, \
     from the last that `causeway explain` lists to the first. Only the kind and name of each \
@@ -56,7 +54,10 @@ impl Args {
             match api.delete(&format!("/v1/resources/{kind}/{name}")) {
                 Ok(()) => output::print(&format!("{} deleted", resource_label(kind, name)))?,
                 Err(error) => match error.downcast::<CliError>()? {
-                    failure if failure.reason == NOT_FOUND_REASON && self.ignore_not_found => {
+                    failure
+                        if failure.reason == ReasonCode::ResourceUnknown
+                            && self.ignore_not_found =>
+                    {
                         output::print(&format!("{} not found", resource_label(kind, name)))?;
                     }
                     failure => failed.push((resource_label(kind, name), failure)),

@@ -337,12 +337,18 @@ NODE  NAME    ROLE     REGISTRY  STATE     ZONE  ALIVE  RTT    LAG  SIDECARS  \
             gateway("02", "voter", None),
         ];
         assert_eq!(match_gateway(&gateways, "iad-01cd").unwrap(), "01cd");
-        assert_eq!(match_gateway(&gateways, "iad-0").unwrap_err().reason, "gateway-unknown");
+        assert_eq!(
+            match_gateway(&gateways, "iad-0").unwrap_err().reason.as_str(),
+            "gateway-unknown"
+        );
         // A name takes precedence over an id prefix.
         gateways[0].name = Some("02".into());
         assert_eq!(match_gateway(&gateways, "02").unwrap(), "01ab");
         gateways[1].name = Some("02".into());
-        assert_eq!(match_gateway(&gateways, "02").unwrap_err().reason, "gateway-ambiguous");
+        assert_eq!(
+            match_gateway(&gateways, "02").unwrap_err().reason.as_str(),
+            "gateway-ambiguous"
+        );
         gateways[0].name = None;
         gateways[1].name = None;
         assert_eq!(match_gateway(&gateways, "02").unwrap(), "02");
@@ -351,7 +357,7 @@ NODE  NAME    ROLE     REGISTRY  STATE     ZONE  ALIVE  RTT    LAG  SIDECARS  \
             [("01", "gateway-ambiguous"), ("", "gateway-ambiguous"), ("9", "gateway-unknown")]
         {
             assert_eq!(
-                match_gateway(&gateways, name_or_prefix).unwrap_err().reason,
+                match_gateway(&gateways, name_or_prefix).unwrap_err().reason.as_str(),
                 reason,
                 "{name_or_prefix}"
             );

@@ -9,6 +9,7 @@ use crate::output::{self, TextTable};
 use anyhow::{Context, Result};
 use causeway_api::{ResourceDocument, ResourcePage};
 use causeway_documents::stored_kinds;
+use causeway_model::ReasonCode;
 use clap::ValueEnum;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -129,7 +130,7 @@ pub(super) fn fetch_all_kinds(api: &AdminClient) -> Result<Vec<ResourceDocument>
 
 /// Calls `fetch` for each kind. Skips the kinds that a gateway of an older release lacks.
 fn collect_kinds<T>(fetch: impl Fn(&str) -> Result<Vec<T>>) -> Result<Vec<T>> {
-    let is_unknown = |error: &CliError| error.reason == "kind-unknown";
+    let is_unknown = |error: &CliError| error.reason == ReasonCode::KindUnknown;
     let mut documents = Vec::new();
     for kind in stored_kinds() {
         match fetch(kind.plural()) {

@@ -7,6 +7,7 @@ use super::usage_error;
 use crate::output::TextTable;
 use anyhow::Result;
 use causeway_api::{AccessTestDecision, AccessTestRequest, AccessTestResponse, HttpTestRequest};
+use causeway_model::ReasonCode;
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 
@@ -123,7 +124,7 @@ fn table(response: &AccessTestResponse) -> String {
 
 fn add_decision(table: &mut TextTable, name: &str, decision: &AccessTestDecision) {
     // These are the reasons of access policies, whose messages include the outcome.
-    let has_outcome = matches!(decision.reason.as_str(), "allowed" | "denied");
+    let has_outcome = decision.reason.is_any_of(&[ReasonCode::Allowed, ReasonCode::Denied]);
     let text = if has_outcome {
         decision.message.clone()
     } else {
@@ -166,7 +167,7 @@ mod tests {
     fn the_table_shows_the_decision_and_the_dry_run() {
         let ruling = |reason: &str, message: &str| AccessTestDecision {
             allowed: reason == "allowed",
-            reason: reason.to_owned(),
+            reason: reason.into(),
             message: message.to_owned(),
             rule: None,
         };

@@ -134,6 +134,6 @@ mod tests {
             "check that this works: kubectl --context phx -n causeway-system get pods"
         );
         let missing = KubeError::KubectlMissing(String::new());
-        assert_eq!(kubectl.explain(&missing, "x").reason, "kubectl-missing");
+        assert_eq!(kubectl.explain(&missing, "x").reason.as_str(), "kubectl-missing");
     }
 }

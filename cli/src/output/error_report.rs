@@ -66,7 +66,7 @@ fn describe(error: &Error) -> String {
         }
         if let Some(failure) = link.downcast_ref::<CliError>() {
             lines.extend(failure.causes.iter().map(|cause| labeled("cause: ", cause)));
-            lines.push(labeled("reason: ", &failure.reason));
+            lines.push(labeled("reason: ", failure.reason.as_str()));
             fixes.extend(failure.fixes.iter().map(|fix| labeled("try: ", fix)));
         }
     }

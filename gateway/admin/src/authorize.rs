@@ -11,6 +11,7 @@ use axum::response::{IntoResponse, Response};
 use causeway_catalog::{Catalog, OperatorRole, TokenId, TokenKind, TokenRecord};
 use causeway_gateway_state::node::SealKeyRing;
 use causeway_gateway_state::{ClusterReplica, GatewayState};
+use causeway_model::ReasonCode;
 use data_encoding::HEXLOWER;
 use std::sync::Arc;
 use subtle::ConstantTimeEq;
@@ -53,7 +54,7 @@ impl AdminPrincipal {
              --credential",
             self.name, self.role
         );
-        Err(ApiError::new(StatusCode::FORBIDDEN, "role-too-low", message))
+        Err(ApiError::new(StatusCode::FORBIDDEN, ReasonCode::RoleTooLow, message))
     }
 }
 
@@ -79,7 +80,15 @@ pub fn shared_credential(replica: &ClusterReplica, catalog: &Catalog, initial: &
     if shared_token(catalog).is_none() && seal_rotated_at(catalog).is_none() {
         return initial.to_owned();
     }
-    derive_shared(replica.seal_keys().ok(), catalog)
+    derive_shared(
+        replica
+            .seal_keys()
+            .inspect_err(|error| {
+                tracing::debug!(%error, "there is no shared credential");
+            })
+            .ok(),
+        catalog,
+    )
 }
 
 /// Returns the shared credential of the previous seal key while gateways rewrite their contexts.
@@ -119,7 +128,13 @@ fn authenticate_named(catalog: &Catalog, presented: &str, now: u64) -> Option<Ad
     let token = catalog.token(id)?;
     let TokenKind::Operator { name, role } = &token.kind else { return None };
     let is_known = bool::from(token.verifier.0.ct_eq(&secret_hash(&secret)));
-    let is_valid = is_known && token.check(now).is_ok();
+    let is_valid = is_known
+        && token
+            .check(now)
+            .inspect_err(|error| {
+                tracing::debug!(%name, %error, "a known credential is not valid");
+            })
+            .is_ok();
     is_valid.then(|| AdminPrincipal { name: name.to_string(), role: *role, is_shared: false })
 }
 
@@ -168,6 +183,9 @@ pub(crate) async fn authorize(
     {
         return error.into_response();
     }
+    if !method.is_safe() {
+        tracing::debug!(by = operator.name, role = ?operator.role, "authorized");
+    }
     request.extensions_mut().insert(operator);
     next.run(request).await
 }
@@ -175,7 +193,7 @@ pub(crate) async fn authorize(
 fn unauthorized() -> Response {
     let problem = ApiError::new(
         StatusCode::UNAUTHORIZED,
-        "unauthorized",
+        ReasonCode::Unauthorized,
         "the credential is missing, expired, revoked or from another cluster: use the context \
          written by the cluster's first gateway (--context), or a credential from `causeway \
          credential create` (--credential); over HTTP, send the header `Authorization: Bearer \

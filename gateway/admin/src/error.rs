@@ -11,6 +11,7 @@ use causeway_api::ApiProblem;
 use causeway_catalog::CommandRefusal;
 use causeway_documents::ResourceError;
 use causeway_gateway_links::LinkError;
+use causeway_model::{MaybeKnown, ReasonCode};
 use causeway_store::ProposeError;
 use causeway_wire::join_token::TokenError;
 use std::fmt::Display;
@@ -33,19 +34,23 @@ pub(crate) struct UnknownNameError {
 }
 
 impl ApiError {
-    pub(crate) fn new(status: StatusCode, reason: &str, message: impl Into<String>) -> Self {
-        let problem = ApiProblem { reason: reason.to_owned(), message: message.into() };
+    pub(crate) fn new(
+        status: StatusCode,
+        reason: impl Into<MaybeKnown<ReasonCode>>,
+        message: impl Into<String>,
+    ) -> Self {
+        let problem = ApiProblem { reason: reason.into(), message: message.into() };
         Self { status, problem, unknown_name: None }
     }
 
     /// A 400 response for an invalid request field.
     pub(super) fn invalid(field: &str, cause: impl Display) -> Self {
-        Self::new(StatusCode::BAD_REQUEST, "invalid-request", format!("{field}: {cause}"))
+        Self::new(StatusCode::BAD_REQUEST, ReasonCode::InvalidRequest, format!("{field}: {cause}"))
     }
 
     /// A 413 response.
     pub(crate) fn too_large(message: String) -> Self {
-        Self::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", message)
+        Self::new(StatusCode::PAYLOAD_TOO_LARGE, ReasonCode::TooLarge, message)
     }
 
     /// Marks the error as caused by the unknown name `name`.
@@ -54,30 +59,47 @@ impl ApiError {
     }
 
     /// An error whose status is derived from `reason`.
-    pub(super) fn from_reason(reason: &str, message: impl Display) -> Self {
+    pub(super) fn from_reason(reason: ReasonCode, message: impl Display) -> Self {
         Self::new(status_for_reason(reason), reason, message.to_string())
     }
 }
 
 /// Maps a reason code to a status. Unlisted codes are conflicts with the registry's state.
-fn status_for_reason(reason: &str) -> StatusCode {
+fn status_for_reason(reason: ReasonCode) -> StatusCode {
     match reason {
-        "not-revoked" | "not-exported" | "member-unknown" => StatusCode::NOT_FOUND,
-        _ if reason.ends_with("-unknown") && CommandRefusal::REASONS.contains(&reason) => {
-            StatusCode::NOT_FOUND
+        ReasonCode::NotRevoked
+        | ReasonCode::NotExported
+        | ReasonCode::MemberUnknown
+        | ReasonCode::GatewayUnknown
+        | ReasonCode::RootUnknown
+        | ReasonCode::TokenUnknown
+        | ReasonCode::ServiceUnknown
+        | ReasonCode::InviteUnknown
+        | ReasonCode::LinkUnknown
+        | ReasonCode::EpochUnknown
+        | ReasonCode::AccessPolicyUnknown
+        | ReasonCode::RouteUnknown
+        | ReasonCode::AttestorUnknown
+        | ReasonCode::FederationUnknown
+        | ReasonCode::EgressPolicyUnknown => StatusCode::NOT_FOUND,
+        ReasonCode::InvalidValue
+        | ReasonCode::IdentityForeign
+        | ReasonCode::IdentityNotAWorkload
+        | ReasonCode::ExportToSelf
+        | ReasonCode::TooLarge
+        | ReasonCode::TokenKind
+        | ReasonCode::TokenDamaged
+        | ReasonCode::TokenContent => StatusCode::BAD_REQUEST,
+        ReasonCode::NoQuorum | ReasonCode::NotInitialised | ReasonCode::NotReady => {
+            StatusCode::SERVICE_UNAVAILABLE
         }
-        "invalid-value"
-        | "identity-foreign"
-        | "identity-not-a-workload"
-        | "export-to-self"
-        | "too-large"
-        | "token-kind"
-        | "token-damaged"
-        | "token-content" => StatusCode::BAD_REQUEST,
-        "no-quorum" | "not-initialised" | "not-ready" => StatusCode::SERVICE_UNAVAILABLE,
-        "link-unreachable" | "link-introduction" | "link-half-made" => StatusCode::BAD_GATEWAY,
-        "timeout" | "link-unconfirmed" => StatusCode::GATEWAY_TIMEOUT,
-        "registry-failed" | "internal" | "crypto" => StatusCode::INTERNAL_SERVER_ERROR,
+        ReasonCode::LinkUnreachable | ReasonCode::LinkIntroduction | ReasonCode::LinkHalfMade => {
+            StatusCode::BAD_GATEWAY
+        }
+        ReasonCode::Timeout | ReasonCode::LinkUnconfirmed => StatusCode::GATEWAY_TIMEOUT,
+        ReasonCode::RegistryFailed | ReasonCode::Internal | ReasonCode::CryptoFailed => {
+            StatusCode::INTERNAL_SERVER_ERROR
+        }
         _ => StatusCode::CONFLICT,
     }
 }
@@ -127,7 +149,7 @@ impl From<ResourceError> for ApiError {
         match error {
             ResourceError::InvalidName { field, cause } => Self::invalid(field, cause),
             ResourceError::NotFound(refusal) => refusal.into(),
-            ResourceError::Internal(message) => Self::from_reason("internal", message),
+            ResourceError::Internal(message) => Self::from_reason(ReasonCode::Internal, message),
         }
     }
 }
@@ -140,6 +162,9 @@ impl From<TokenError> for ApiError {
 
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
+        // other messages may quote the request
+        let cause = self.status.is_server_error().then_some(self.problem.message.as_str());
+        tracing::debug!(reason = self.problem.reason.as_str(), cause, "the request failed");
         let mut response = (self.status, Json(&self.problem)).into_response();
         if let Some((kind, name)) = self.unknown_name.clone() {
             response.extensions_mut().insert(UnknownNameError {
@@ -159,8 +184,8 @@ mod tests {
     #[test]
     fn every_catalog_refusal_maps_to_4xx_or_503() {
         for reason in CommandRefusal::REASONS {
-            let status = status_for_reason(reason);
-            let expected = match *reason {
+            let status = status_for_reason(*reason);
+            let expected = match reason.as_str() {
                 "not-initialised" => 503,
                 "invalid-value"
                 | "identity-foreign"
@@ -188,6 +213,11 @@ mod tests {
         let refused =
             ProposeError::Refused(CommandRefusal::LinkUnknown { cluster: "phx".parse().unwrap() });
         assert_eq!(ApiError::from(refused).status, StatusCode::NOT_FOUND);
+    }
+
+    #[test]
+    fn a_failed_cryptographic_operation_is_a_server_error() {
+        assert_eq!(status_for_reason(ReasonCode::CryptoFailed), StatusCode::INTERNAL_SERVER_ERROR);
     }
 
     #[test]

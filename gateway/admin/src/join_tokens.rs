@@ -8,8 +8,8 @@ use crate::extract::{in_range, parse_field, seconds};
 use causeway_api::{CreateTokenRequest as Request, MAX_TOKEN_USES};
 use causeway_catalog::{CreateToken, ServiceDeclaration, TokenKind, TokenVerifier};
 use causeway_model::{
-    ClusterFacts, GatewayFacts, GatewayRole, HostPort, NodeId, ParseError, PortSet, ServicePort,
-    SpiffeId, TrustDomain, account,
+    ClusterFacts, GatewayFacts, GatewayRole, HostPort, NodeId, ParseError, PortSet, ReasonCode,
+    ServicePort, SpiffeId, TrustDomain, account,
 };
 use causeway_wire::join_token::{JoinScope, JoinToken, MAX_TOKEN, TokenCore};
 
@@ -144,7 +144,7 @@ pub(crate) fn mint(
         let message = "no gateway of this cluster has an address for sidecars and other gateways: \
             start one with --advertise HOST:PORT, or with a --listen address that is not a \
             wildcard";
-        return Err(ApiError::from_reason("no-address", message));
+        return Err(ApiError::from_reason(ReasonCode::NoAddress, message));
     }
     let core = TokenCore {
         id: seed.id,

@@ -23,6 +23,7 @@ mod name_check;
 mod path_choice;
 mod propose;
 mod request_limits;
+mod request_span;
 #[cfg(test)]
 mod tests;
 mod traffic;
@@ -35,6 +36,7 @@ use axum::http::{Method, StatusCode, Uri};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use causeway_gateway_state::{ClusterPeers, GatewayState};
+use causeway_model::ReasonCode;
 use causeway_runtime::suggest::did_you_mean;
 use causeway_wire::view::VersionInfo;
 use error::{ApiError, UnknownNameError};
@@ -66,6 +68,7 @@ fn with_common_layers(routes: Router, identify: AdminAuthenticator) -> Router {
         .layer(DefaultBodyLimit::disable())
         .layer(middleware::from_fn_with_state(Arc::default(), limit_requests))
         .layer(middleware::from_fn_with_state(identify, authorize))
+        .layer(middleware::from_fn(request_span::in_request_span))
 }
 
 /// Middleware that adds a "did you mean" suggestion to unknown-name errors.
@@ -95,12 +98,12 @@ async fn path_not_found(method: Method, uri: Uri) -> ApiError {
          gateway's release ({}) against your client's",
         VersionInfo::current().release
     );
-    ApiError::new(StatusCode::NOT_FOUND, "no-such-path", message)
+    ApiError::new(StatusCode::NOT_FOUND, ReasonCode::NoSuchPath, message)
 }
 
 async fn method_not_allowed(method: Method, uri: Uri) -> ApiError {
     let path: String = uri.path().chars().take(128).collect();
     let message =
         format!("{path} does not support {method}: see the Allow header for supported methods");
-    ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "method-not-allowed", message)
+    ApiError::new(StatusCode::METHOD_NOT_ALLOWED, ReasonCode::MethodNotAllowed, message)
 }

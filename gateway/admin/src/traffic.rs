@@ -9,6 +9,7 @@ pub(crate) use names::{ClusterDirectory, caller_name};
 pub(crate) use offers::OfferIndex;
 pub(crate) use services::ServiceTotals;
 
+use causeway_api::PathTransport;
 use causeway_api::diagnosis::DiagnosedCause;
 use causeway_api::sidecars::{SidecarInfo, SidecarPathInfo, SidecarProblemInfo};
 use causeway_api::stats::{EdgeStats, EndpointTraffic, RequestGroupStats, TrafficPoint};
@@ -184,7 +185,7 @@ fn sidecar_to_api(
 ) -> SidecarInfo {
     let status = &reported.status;
     let problem = |problem: &SidecarProblem| SidecarProblemInfo {
-        reason: problem.reason.clone(),
+        reason: problem.reason.to_string(),
         service: problem.service.as_ref().map(ToString::to_string),
         text: problem.text.clone(),
     };
@@ -197,7 +198,7 @@ fn sidecar_to_api(
         svid_expires_at: status.svid_expires_at,
         cpu_wait_percent: status.cpu_wait_percent,
         gateway_rtt_us: status.gateway_rtt_us,
-        transport: if status.uses_tcp { "tcp" } else { "udp" }.to_owned(),
+        transport: if status.uses_tcp { PathTransport::Tcp } else { PathTransport::Udp }.into(),
         log_filter: status.log_filter.clone(),
         paths: status.paths.iter().map(|path| path_to_api(path, names)).collect(),
         problems: status.problems.iter().map(problem).collect(),
@@ -234,7 +235,14 @@ pub(crate) async fn sibling_causes(
     let requests = nodes.into_iter().map(|node| async move {
         match peers.request(node, AskCauses {}.into(), SIBLING_TIMEOUT).await {
             Ok(PeerMessage::Causes(causes)) => {
-                Some((node, serde_json::from_str(&causes.json).ok()?))
+                let causes = serde_json::from_str(&causes.json).inspect_err(|error| {
+                    tracing::debug!(%node, %error, "diagnosing without a gateway");
+                });
+                Some((node, causes.ok()?))
+            }
+            Err(error) => {
+                tracing::debug!(%node, %error, "diagnosing without a gateway");
+                None
             }
             _ => None::<(NodeId, Vec<DiagnosedCause>)>,
         }

@@ -1,6 +1,7 @@
 //! Types for testing access policies and for dry-run reports.
 
 use crate::error::ApiWarning;
+use causeway_model::{MaybeKnown, ReasonCode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -72,7 +73,7 @@ pub struct AccessTestDecision {
     pub allowed: bool,
     /// Stable code: `allowed`, `denied`, or the reason for a refusal before policies were
     /// evaluated.
-    pub reason: String,
+    pub reason: MaybeKnown<ReasonCode>,
     /// Explanation for the operator.
     pub message: String,
     /// The deciding rule, if any.

@@ -1,6 +1,7 @@
 //! Types for resources: the desired state of a cluster as declarative documents.
 
 use crate::error::ApiWarning;
+use causeway_model::{MaybeKnown, ReasonCode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -125,7 +126,7 @@ pub struct FieldChange {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ApplyProblem {
     /// Stable code: `invalid-documents`, or the registry's refusal reason.
-    pub reason: String,
+    pub reason: MaybeKnown<ReasonCode>,
     /// Message for the operator.
     pub message: String,
     /// Validation errors of all documents. If there are any, nothing was changed.

@@ -1,5 +1,6 @@
 //! Bodies for success without data, errors and warnings.
 
+use causeway_model::{MaybeKnown, ReasonCode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -11,7 +12,7 @@ pub struct EmptyResponse {}
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ApiProblem {
     /// Stable, machine-readable error code.
-    pub reason: String,
+    pub reason: MaybeKnown<ReasonCode>,
     /// Message for the operator: the field, its value, the cause and the fix.
     pub message: String,
 }

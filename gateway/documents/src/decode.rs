@@ -5,6 +5,7 @@
 use crate::validation::{FieldErrors, MAX_ERRORS_PER_DOCUMENT};
 use causeway_api::API_VERSION;
 use causeway_api::text::simplify_type_names;
+use causeway_model::ReasonCode;
 use causeway_runtime::suggest::{closest_key, did_you_mean};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -57,7 +58,7 @@ pub(crate) fn envelope(mut document: Value, errors: &mut FieldErrors) -> Option<
     errors.set_resource(kind.as_deref(), name.as_deref());
     if !document.is_object() {
         let rule = "a document must be a mapping with apiVersion, kind, metadata and spec";
-        errors.add("", Some(document), "invalid-value", rule);
+        errors.add("", Some(document), ReasonCode::InvalidValue, rule);
         return None;
     }
     decode_with_recovery::<EnvelopeFields>(document, "", errors);
@@ -68,7 +69,7 @@ pub(crate) fn envelope(mut document: Value, errors: &mut FieldErrors) -> Option<
         version => errors.add(
             "apiVersion",
             version,
-            "api-version",
+            ReasonCode::ApiVersion,
             format!("use `apiVersion: {API_VERSION}`"),
         ),
     }
@@ -76,7 +77,7 @@ pub(crate) fn envelope(mut document: Value, errors: &mut FieldErrors) -> Option<
         errors.add(
             "kind",
             None,
-            "missing-field",
+            ReasonCode::MissingField,
             "the kind is required, for example `kind: Export`",
         );
     }
@@ -90,7 +91,7 @@ pub(crate) fn envelope(mut document: Value, errors: &mut FieldErrors) -> Option<
         errors.add(
             "metadata.name",
             None,
-            "missing-field",
+            ReasonCode::MissingField,
             "the name is required: `metadata: { name: ... }`",
         );
     }
@@ -172,17 +173,17 @@ fn report_error(errors: &mut FieldErrors, path: &str, value: Option<&Value>, mes
                 suggestion(field, known)
             );
             // Do not echo the value: it may be a secret under a misspelled name.
-            errors.add(path, None, "unknown-field", rule);
+            errors.add(path, None, ReasonCode::UnknownField, rule);
         }
         Some((word, known)) if message.starts_with("unknown variant ") => {
             let rule =
                 format!("{word:?} is not one of {}{}", known.join(", "), suggestion(word, known));
-            errors.add(path, value, "invalid-value", rule);
+            errors.add(path, value, ReasonCode::InvalidValue, rule);
         }
         _ if message.starts_with("missing field ") => {
-            errors.add(path, None, "missing-field", "this field is required")
+            errors.add(path, None, ReasonCode::MissingField, "this field is required")
         }
-        _ => errors.add(path, value, "invalid-value", simplify_type_names(message)),
+        _ => errors.add(path, value, ReasonCode::InvalidValue, simplify_type_names(message)),
     }
 }
 

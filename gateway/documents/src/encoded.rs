@@ -2,6 +2,7 @@
 
 use crate::json_size::JsonSize;
 use crate::validation::FieldErrors;
+use causeway_model::ReasonCode;
 use serde::Deserialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
@@ -46,10 +47,12 @@ impl EncodedDocument {
                 JsonSize::of(text.as_bytes()).values,
                 text.len()
             );
-            errors.add("", None, "too-large", rule);
+            errors.add("", None, ReasonCode::TooLarge, rule);
             return None;
         };
-        parsed.map_err(|error| errors.add("", None, "invalid-value", error.to_string())).ok()
+        parsed
+            .map_err(|error| errors.add("", None, ReasonCode::InvalidValue, error.to_string()))
+            .ok()
     }
 
     /// Empties the status, which is ignored, if that makes the document small enough.

@@ -7,9 +7,6 @@ use causeway_model::{ClusterLabels, ClusterName, Label};
 use causeway_wire::join_token::FederationToken;
 use std::collections::BTreeSet;
 
-/// The reason of the error for a missing [`ExportConsent`].
-pub const CONSENT_REQUIRED: &str = "consent-required";
-
 /// The choices of a cluster that creates or joins a federation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FederationEntry {

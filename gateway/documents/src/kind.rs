@@ -10,6 +10,7 @@ use causeway_api::{
     ResourceMetadata,
 };
 use causeway_catalog::{Catalog, CatalogDocument, CommandRefusal};
+use causeway_model::ReasonCode;
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -293,7 +294,7 @@ fn read<K: ResourceKind>(
         Ok(name) => Some(name),
         Err(error) => {
             let value = Value::from(envelope.name.as_str());
-            errors.add("metadata.name", Some(&value), "invalid-value", format!("{error}"));
+            errors.add("metadata.name", Some(&value), ReasonCode::InvalidValue, format!("{error}"));
             None
         }
     };
@@ -304,7 +305,8 @@ fn read<K: ResourceKind>(
 }
 
 fn value<K: ResourceKind>(spec: &K::Spec, errors: &mut FieldErrors) -> Result<Value, ()> {
-    K::to_json(spec).map_err(|error| errors.add("spec", None, "internal", error.to_string()))
+    K::to_json(spec)
+        .map_err(|error| errors.add("spec", None, ReasonCode::Internal, error.to_string()))
 }
 
 fn parse_name<N: FromStr<Err: Display>>(

@@ -20,7 +20,7 @@ mod string_values;
 mod validation;
 
 pub use encoded::EncodedDocument;
-pub use federation_entry::{CONSENT_REQUIRED, FederationEntry};
+pub use federation_entry::FederationEntry;
 pub use json_size::JsonSize;
 pub use kind::{KindScope, ResourceError, StoredKind};
 pub use kinds::{

@@ -13,6 +13,7 @@ use crate::simulation::CatalogSimulation;
 use crate::validation::{FieldErrors, ValidationReport};
 use causeway_api::{AppliedDocument, DocumentError};
 use causeway_catalog::Catalog;
+use causeway_model::ReasonCode;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -173,7 +174,7 @@ fn report_duplicate(name: &str, earlier: usize, errors: &mut FieldErrors) {
         "document {} defines the same resource: define each resource only once",
         earlier + 1
     );
-    errors.add("metadata.name", Some(&name.into()), "duplicate", rule);
+    errors.add("metadata.name", Some(&name.into()), ReasonCode::Duplicate, rule);
 }
 
 fn exact_kind(name: &str) -> Option<(usize, &'static dyn DynResourceKind)> {
@@ -188,7 +189,12 @@ fn read_envelope(
     let envelope = envelope(document, errors)?;
     let Some((_, kind)) = exact_kind(&envelope.kind) else {
         let value = Value::from(envelope.kind.as_str());
-        errors.add("kind", Some(&value), "kind-unknown", unknown_kind_message(&envelope.kind));
+        errors.add(
+            "kind",
+            Some(&value),
+            ReasonCode::KindUnknown,
+            unknown_kind_message(&envelope.kind),
+        );
         return None;
     };
     Some((kind, envelope))

@@ -1,6 +1,7 @@
 //! Collects validation errors so that all of them are reported at once.
 
 use causeway_api::DocumentError;
+use causeway_model::ReasonCode;
 use serde_json::Value;
 
 /// Maximum number of errors reported per document. Finding each one decodes the document again.
@@ -74,14 +75,14 @@ impl FieldErrors {
         &mut self,
         path: &str,
         value: Option<&Value>,
-        reason: &'static str,
+        reason: ReasonCode,
         rule: impl Into<String>,
     ) {
         let secret = self.secrets.contains(&path);
         let value = value.map(|value| {
             if secret { MASKED.to_owned() } else { truncated(&value.to_string(), MAX_VALUE_CHARS) }
         });
-        let rule = if secret && reason == "invalid-value" {
+        let rule = if secret && reason == ReasonCode::InvalidValue {
             // Parser errors may quote the value.
             "invalid value (not shown because it may be a secret)".to_owned()
         } else {
@@ -93,7 +94,7 @@ impl FieldErrors {
             name: self.name.clone(),
             path: truncated(path, MAX_TEXT_CHARS),
             value,
-            reason: reason.to_owned(),
+            reason: reason.to_string(),
             rule,
         });
     }
@@ -116,8 +117,13 @@ mod tests {
     fn secrets_are_masked() {
         let mut errors = FieldErrors::new(3);
         errors.set_secret_paths(&["spec.token"]);
-        errors.add("spec.token", Some(&json!(55)), "invalid-value", "invalid type: integer `55`");
-        errors.add("spec.to", Some(&json!("y".repeat(500))), "invalid-value", "no");
+        errors.add(
+            "spec.token",
+            Some(&json!(55)),
+            ReasonCode::InvalidValue,
+            "invalid type: integer `55`",
+        );
+        errors.add("spec.to", Some(&json!("y".repeat(500))), ReasonCode::InvalidValue, "no");
         let mut found = ValidationReport::default();
         found.add(errors);
         let [token, to] = &found.errors[..] else { panic!("{found:?}") };
@@ -131,8 +137,8 @@ mod tests {
         let mut found = ValidationReport::default();
         for document in (0..MAX_REPORTED).rev() {
             let mut errors = FieldErrors::new(document);
-            errors.add("a", None, "invalid-value", "no");
-            errors.add("b", None, "invalid-value", "no");
+            errors.add("a", None, ReasonCode::InvalidValue, "no");
+            errors.add("b", None, ReasonCode::InvalidValue, "no");
             found.add(errors);
         }
         assert_eq!((found.errors.len(), found.count), (MAX_REPORTED, 2 * MAX_REPORTED));

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use causeway_gateway_state::telemetry::TelemetryState;
 use causeway_gateway_state::telemetry::link_queries::{LinkConnection, LinkQueryError};
 use causeway_gateway_state::{GatewayState, refusal};
+use causeway_model::ReasonCode;
 use causeway_transport::{
     CONTROL_UNI_STREAMS, CONTROL_WINDOW, Connection, FrameReader, FrameWriter, SendStream,
 };
@@ -150,7 +151,7 @@ pub(crate) async fn receive(
     mut reader: FrameReader,
 ) {
     let Some(_limits) = RaisedLimits::new(&state.telemetry, &connection) else {
-        let _ = writer.send(&LinkQuery::from(refusal(0, "overloaded", BUSY))).await;
+        let _ = writer.send(&LinkQuery::from(refusal(0, ReasonCode::Overloaded, BUSY))).await;
         return;
     };
     let received = Arc::new(AtomicU64::new(0));

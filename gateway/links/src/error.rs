@@ -3,7 +3,7 @@
 use causeway_catalog::CommandRefusal;
 use causeway_gateway_state::REGISTRY_NOT_RECEIVED;
 use causeway_identity::IdentityError;
-use causeway_model::ClusterName;
+use causeway_model::{ClusterName, MaybeKnown, ReasonCode};
 use causeway_store::ProposeError;
 use causeway_transport::tunnel::ProxyFailure;
 use causeway_wire::CloseCode;
@@ -104,7 +104,7 @@ pub enum LinkError {
         /// The refusing cluster.
         cluster: ClusterName,
         /// Stable reason code.
-        reason: &'static str,
+        reason: ReasonCode,
         /// The peer's message.
         message: String,
     },
@@ -136,33 +136,44 @@ pub enum LinkError {
 
 impl LinkError {
     /// Stable reason code for logs, metrics and responses.
-    pub fn reason(&self) -> &'static str {
+    pub fn reason(&self) -> ReasonCode {
         match self {
             Self::Propose(error) => error.reason(),
             Self::Refused(refusal) => refusal.reason(),
             Self::Identity(error) => error.reason(),
-            Self::NotReady => "not-ready",
-            Self::NoAddress => "link-no-address",
-            Self::Forwarder => CloseCode::WrongRole.reason(),
+            Self::NotReady => ReasonCode::NotReady,
+            Self::NoAddress => ReasonCode::LinkNoAddress,
+            Self::Forwarder => ReasonCode::WrongRole,
             Self::Invite(error) => error.reason(),
-            Self::Unreachable { .. } | Self::Proxy { .. } => "link-unreachable",
-            Self::MemberUnknown { .. } => "member-unknown",
-            Self::TokenRefused | Self::FederationTokenRefused => CloseCode::TokenRefused.reason(),
-            Self::Introduction { .. } => "link-introduction",
-            Self::PeerRefused { reason, .. } => reason,
-            Self::Unconfirmed { .. } | Self::JoinIncomplete { .. } => "link-unconfirmed",
-            Self::PartiallyEstablished { .. } => "link-half-made",
+            Self::Unreachable { .. } | Self::Proxy { .. } => ReasonCode::LinkUnreachable,
+            Self::MemberUnknown { .. } => ReasonCode::MemberUnknown,
+            Self::TokenRefused | Self::FederationTokenRefused => ReasonCode::TokenRefused,
+            Self::Introduction { .. } => ReasonCode::LinkIntroduction,
+            Self::PeerRefused { reason, .. } => *reason,
+            Self::Unconfirmed { .. } | Self::JoinIncomplete { .. } => ReasonCode::LinkUnconfirmed,
+            Self::PartiallyEstablished { .. } => ReasonCode::LinkHalfMade,
         }
     }
 
     /// Wraps a peer's refusal. Keeps the reason only if it is a known one, and sanitizes the
     /// message.
-    pub(crate) fn refused_by(cluster: &ClusterName, reason: &str, message: &str) -> Self {
+    pub(crate) fn refused_by(
+        cluster: &ClusterName,
+        reason: &MaybeKnown<ReasonCode>,
+        message: &str,
+    ) -> Self {
         const MAX_SHOWN: usize = 1024;
-        let own = ["no-quorum", "timeout", "registry-failed", "not-ready", "link-introduction"];
+        let own = [
+            ReasonCode::NoQuorum,
+            ReasonCode::Timeout,
+            ReasonCode::RegistryFailed,
+            ReasonCode::NotReady,
+            ReasonCode::LinkIntroduction,
+        ];
         let reasons = CommandRefusal::REASONS.iter().chain(&own).copied();
         let codes = CloseCode::ALL.iter().map(|code| code.reason());
-        let reason = reasons.chain(codes).find(|known| *known == reason).unwrap_or("link-refused");
+        let reason =
+            reasons.chain(codes).find(|known| reason == known).unwrap_or(ReasonCode::LinkRefused);
         let shown = message.chars().take(MAX_SHOWN).map(|c| if c.is_control() { ' ' } else { c });
         Self::PeerRefused { cluster: cluster.clone(), reason, message: shown.collect() }
     }
@@ -175,11 +186,11 @@ mod tests {
     #[test]
     fn a_peers_refusal_keeps_a_known_reason_and_loses_control_characters() {
         let cluster: ClusterName = "phx".parse().unwrap();
-        let known = LinkError::refused_by(&cluster, "invite-used", "used\x1b[2J up");
-        assert_eq!(known.reason(), "invite-used");
+        let known = LinkError::refused_by(&cluster, &"invite-used".into(), "used\x1b[2J up");
+        assert_eq!(known.reason().as_str(), "invite-used");
         assert_eq!(known.to_string(), "cluster phx refused: used [2J up");
-        let unknown = LinkError::refused_by(&cluster, "made-up", &"x".repeat(5000));
-        assert_eq!(unknown.reason(), "link-refused");
+        let unknown = LinkError::refused_by(&cluster, &"made-up".into(), &"x".repeat(5000));
+        assert_eq!(unknown.reason().as_str(), "link-refused");
         assert!(unknown.to_string().len() < 1100);
     }
 }

@@ -107,10 +107,15 @@ fn check_locality(locality: &Locality) -> Result<(), String> {
 
 /// The seal keys. A signing gateway lacks them only while it catches up.
 pub(crate) fn seal_keys(replica: &ClusterReplica) -> Result<SealKeyRing, LinkError> {
-    replica.seal_keys().map_err(|_| match replica.node.role() {
-        GatewayRole::Forwarder => LinkError::Forwarder,
-        GatewayRole::Gateway => LinkError::NotReady,
-    })
+    replica
+        .seal_keys()
+        .inspect_err(|error| {
+            tracing::debug!(%error, "no seal keys");
+        })
+        .map_err(|_| match replica.node.role() {
+            GatewayRole::Forwarder => LinkError::Forwarder,
+            GatewayRole::Gateway => LinkError::NotReady,
+        })
 }
 
 #[cfg(test)]
@@ -164,7 +169,7 @@ mod tests {
             let mut told = introduction();
             spoil(&mut told);
             let error = check(&told).unwrap_err();
-            assert_eq!(error.reason(), "link-introduction");
+            assert_eq!(error.reason().as_str(), "link-introduction");
             assert!(error.to_string().contains(expected), "{error} lacks {expected}");
         }
     }

@@ -5,7 +5,7 @@ use causeway_gateway_state::evacuation::report_to_peer;
 use causeway_gateway_state::telemetry::{export_stats, trace_linked_call};
 use causeway_gateway_state::token_bucket::DebtBucket;
 use causeway_gateway_state::{GatewayState, refusal};
-use causeway_model::ClusterFacts;
+use causeway_model::{ClusterFacts, ReasonCode};
 use causeway_transport::{Connection, FrameReader, FrameWriter, RecvStream, SendStream};
 use causeway_wire::telemetry::links::LinkQuery;
 use std::time::{Duration, Instant};
@@ -24,7 +24,9 @@ pub(crate) async fn serve(state: GatewayState, connection: Connection, asker: Cl
             tokio::time::sleep_until(due.into()).await;
         }
         let answering = answer(&state, &connection, &asker, (send, receive));
-        let _ = tokio::time::timeout(TIMEOUT, answering).await;
+        if let Err(error) = tokio::time::timeout(TIMEOUT, answering).await {
+            tracing::debug!(cluster = %asker.name, %error, "a query was not answered");
+        }
     }
 }
 
@@ -36,7 +38,10 @@ async fn answer(
 ) {
     let mut writer = FrameWriter::new(send);
     let mut reader = FrameReader::new(receive);
-    let reply: LinkQuery = match reader.next::<LinkQuery>().await {
+    let query = reader.next::<LinkQuery>().await.inspect_err(|error| {
+        tracing::debug!(cluster = %asker.name, %error, "cannot read a query");
+    });
+    let reply: LinkQuery = match query {
         Ok(Some(LinkQuery::AskStats(ask))) => {
             let telemetry = state.telemetry.clone();
             let asker = asker.clone();
@@ -61,7 +66,7 @@ async fn answer(
             state.tasks.spawn("link bench", receiving);
             return;
         }
-        _ => refusal(0, "unsupported", "this release does not know the question").into(),
+        _ => refusal(0, ReasonCode::Unsupported, "this release does not know the question").into(),
     };
     if writer.send(&reply).await.is_ok() {
         let _ = writer.finish();

@@ -9,6 +9,7 @@ use causeway_catalog::{EstablishLink, InviteId, LinkKey, MergeRule};
 use causeway_gateway_state::{ClusterReplica, GatewayState, LinkTable};
 use causeway_model::{GatewayRole, NodeId, SpiffeId, SpiffeRole};
 use causeway_runtime::clock::unix_now;
+use causeway_runtime::{InSpan, log_span};
 use causeway_transport::ConnectionError::ApplicationClosed;
 use causeway_transport::{
     Connection, FrameError, FrameReader, FrameWriter, RecvStream, SendStream, close, exporter,
@@ -34,13 +35,13 @@ type LinkRejection = (CloseCode, String);
 pub async fn serve(state: GatewayState, connection: Connection, client: Option<SpiffeId>) {
     let remote = connection.remote_address();
     let served = match &client {
-        None => serve_pairing(&state, &connection).await,
+        None => serve_pairing(&state, &connection).in_span(|| log_span!("join")).await,
         Some(id) => serve_gateway(&state, &connection, id).await,
     };
     if let Err((code, message)) = served {
         let client = client.map_or_else(|| "nobody".to_owned(), |id| id.to_string());
         tracing::warn!(
-            %remote, client, reason = code.reason(),
+            %remote, client, reason = code.reason().as_str(),
             "link connection refused: {message}"
         );
         close(&connection, code, &message);
@@ -58,7 +59,8 @@ async fn serve_gateway(
         Err(_) if matches!(connection.close_reason(), Some(ApplicationClosed(_))) => return Ok(()),
         streams => streams?,
     };
-    session::run(state, connection, peer, send, recv).await;
+    let span = peer.log_span();
+    session::run(state, connection, peer, send, recv).in_span(span).await;
     Ok(())
 }
 
@@ -164,13 +166,17 @@ async fn serve_pairing(state: &GatewayState, connection: &Connection) -> Result<
         Err(error) => {
             let reason = error.reason();
             let message = error.to_string();
-            tracing::warn!(%cluster, token, reason, "link token refused: {message}");
-            let refusal = Refusal { request: 0, reason: reason.to_owned(), message };
-            (LinkMessage::from(refusal), Some((CloseCode::TokenRefused, reason.to_owned())))
+            tracing::warn!(
+                %cluster, token, reason = reason.as_str(),
+                "link token refused: {message}"
+            );
+            let refusal = Refusal { request: 0, reason: reason.into(), message };
+            (LinkMessage::from(refusal), Some((CloseCode::TokenRefused, reason.to_string())))
         }
     };
     let delivered = timeout(CLOSE_TIMEOUT, send_final(send, &reply)).await;
     if !matches!(delivered, Ok(Ok(()))) {
+        tracing::debug!(result = ?delivered, "the reply was not acknowledged");
         tracing::warn!(%cluster, token, "the reply to a link token may not have arrived");
     }
     match rejection {
@@ -204,11 +210,15 @@ async fn handle_pair_request(
     let id = InviteId(pair.token);
     let invite = wait_for_invite(replica, id).await.ok_or(LinkError::TokenRefused)?;
     let introduction = pair.introduction;
-    let key = exporter(connection, EXPORTER_LABEL, &[]).map_err(|_| LinkError::TokenRefused)?;
+    let key = exporter(connection, EXPORTER_LABEL, &[]).map_err(|error| {
+        tracing::debug!(%error, "cannot check the token");
+        LinkError::TokenRefused
+    })?;
     let verifier =
         crate::introduction::seal_keys(replica)?.mask_verifier(&pair.token, invite.verifier.0);
     // The proof is checked first, so that only the token's holder learns its status.
     if !verify_pair_proof(PairSide::Accepting, &verifier, &key, &introduction, &pair.proof) {
+        tracing::debug!("the proof does not match the invitation");
         return Err(LinkError::TokenRefused);
     }
     invite.check_for(&introduction.cluster.name, unix_now())?;

@@ -27,6 +27,7 @@ use causeway_gateway_state::telemetry::link_queries::LinkConnection;
 use causeway_gateway_state::{ClusterReplica, GatewayState, LinkTable, SessionMeter, StateChange};
 use causeway_model::{ClusterFacts, Epoch, NodeId, Revision};
 use causeway_runtime::clock::unix_now;
+use causeway_runtime::log_span;
 use causeway_transport::{Connection, FrameReader, FrameWriter, RecvStream, SendStream, close};
 use causeway_wire::link::{Heartbeat, LinkHello, LinkMessage, Unlink};
 use causeway_wire::telemetry::links::link_version;
@@ -89,6 +90,13 @@ impl LinkedGateway {
         Self { dialled: true, ..Self::accepted(link, node) }
     }
 
+    /// Creates the span of a connection to this gateway.
+    pub(crate) fn log_span(&self) -> impl Fn() -> tracing::Span + Send + Sync + use<> {
+        let cluster = self.cluster.name.clone();
+        let node = self.node;
+        move || log_span!("link", %cluster, %node)
+    }
+
     /// Keeps a failed dial for the diagnosis.
     pub(crate) fn record_dial_failure(&self, links: &LinkTable, failure: LinkDialFailure) {
         links.with_peer_mut(self.cluster.id, |linked| {
@@ -111,6 +119,7 @@ pub(crate) async fn run(
     let node = peer.node;
     let dialled = peer.dialled;
     let _admitted = state.forwarder.admit_control(remote);
+    tracing::debug!(%remote, dialled, "starting a session");
     let _measured = state.metrics.track_link(peer.cluster.id, node, connection);
     let (queue, frames) = mpsc::channel(SEND_QUEUE);
     // A busy session may use up the task's budget. The short queue bounds the writer's work.
@@ -140,7 +149,7 @@ pub(crate) async fn run(
     }
     let (code, message) = end.close_frame();
     close(connection, code, &message);
-    let reason = end.reason();
+    let reason = end.reason().as_str();
     // A gateway that just joined does not know its cluster's links yet, while its siblings do.
     let others = || {
         state

@@ -13,7 +13,7 @@ use crate::join_token::{PresentedToken, redeem_token, verify_token_proof};
 use causeway_catalog::{AdmitWorkload, Catalog, CommandRefusal, TokenKind, TokenRecord, TokenUser};
 use causeway_gateway_state::attestor_cache::AttestorCache;
 use causeway_gateway_state::{ClusterReplica, RequestError};
-use causeway_model::{SpiffeId, WorkloadId};
+use causeway_model::{ReasonCode, SpiffeId, WorkloadId};
 use causeway_store::ProposeError;
 use causeway_transport::Connection;
 use causeway_wire::control::Join;
@@ -78,9 +78,10 @@ impl AttestationMethod for Join {
     ) -> Result<SpiffeId, RequestError> {
         match redeem_token(replica, &token, TokenUser::Workload(key)).await? {
             TokenKind::Workload { identity, .. } => Ok(identity),
-            TokenKind::Gateway { .. } | TokenKind::Operator { .. } => {
-                Err(RequestError::new("token-wrong-kind", "the token is not for a workload"))
-            }
+            TokenKind::Gateway { .. } | TokenKind::Operator { .. } => Err(RequestError::new(
+                ReasonCode::TokenWrongKind,
+                "the token is not for a workload",
+            )),
         }
     }
 }

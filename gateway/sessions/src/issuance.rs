@@ -11,7 +11,7 @@ use causeway_catalog::{Catalog, RevocationRecord};
 use causeway_gateway_state::attestor_cache::AttestorCache;
 use causeway_gateway_state::{ClusterReplica, ObservedAddrs, RequestError, refusal};
 use causeway_identity::{CertificateDer, ClusterCa, VerifyError, csr_key_id, issued_at, not_after};
-use causeway_model::{RevokedSubject, SpiffeId, WorkloadId};
+use causeway_model::{ReasonCode, RevokedSubject, SpiffeId, WorkloadId};
 use causeway_transport::{Connection, FrameReader};
 use causeway_wire::control::{Attach, Attached, Attest, Evidence, Issued, Renew, ToGateway};
 use std::time::{Duration, Instant, SystemTime};
@@ -54,8 +54,12 @@ pub(crate) async fn join(
             send_join_result(connection, out, request, "platform evidence", issued).await
         }
         Some(_) => {
-            out.send(refusal(0, "no-certificate", "a connection without an SVID may only join"))
-                .await
+            out.send(refusal(
+                0,
+                ReasonCode::NoCertificate,
+                "a connection without an SVID may only join",
+            ))
+            .await
         }
         None => Ok(()),
     }
@@ -74,7 +78,7 @@ async fn send_join_result(
         Err(error) => {
             let refused = error.into_refusal(request);
             let remote = connection.remote_address();
-            let reason = &refused.reason;
+            let reason = refused.reason.as_str();
             tracing::warn!(with, %remote, reason, "sidecar join refused: {}", refused.message);
             out.send(refused).await
         }
@@ -89,7 +93,7 @@ fn check_evidence(attest: &Attest) -> Result<(), RequestError> {
     let limit = Evidence::MAX_LEN;
     match attest.method.as_str() {
         _ if length > limit => refuse(
-            "evidence-too-long",
+            ReasonCode::EvidenceTooLong,
             format!("the evidence is {length} bytes long, at most {limit} are allowed"),
         ),
         known if Attest::METHODS.contains(&known) => Ok(()),
@@ -97,7 +101,7 @@ fn check_evidence(attest: &Attest) -> Result<(), RequestError> {
             let other: String = other.chars().take(64).collect();
             let known = Attest::METHODS.join(", ");
             refuse(
-                "method-unknown",
+                ReasonCode::MethodUnknown,
                 format!(
                     "this gateway does not support joining with {other:?}: supported methods are \
                      {known}"
@@ -138,7 +142,7 @@ pub(crate) async fn attach(
             }
             _ => {
                 let message = "a connection without a workload id may only renew and attach";
-                return out.send(refusal(0, "not-attached", message)).await;
+                return out.send(refusal(0, ReasonCode::NotAttached, message)).await;
             }
         }
         if let Some(resume) = limits.resume_at(now) {
@@ -162,6 +166,7 @@ pub(crate) fn attach_response(
         replica.probe_secret(workload).ok_or_else(|| RequestError::not_ready(replica.node.id()))?;
     let cid_keys = replica.cid_secrets();
     let gateways = addresses.reachable_gateways();
+    tracing::debug!(%workload, "attached a workload");
     Ok(Attached { request: attach.request, workload, cid_keys, probe_key, gateways })
 }
 
@@ -176,6 +181,7 @@ async fn issue(
 ) -> Result<Issued, RequestError> {
     check_csr(csr)?;
     let attested = attestor.attest(replica, attestors, connection).await?;
+    tracing::debug!(with = attestor.name(), "verified the evidence");
     // Checked first, so that a gateway that cannot sign does not consume the token.
     let ca = replica.ca()?;
     let key = csr_key_id(csr)?;
@@ -203,6 +209,7 @@ pub(crate) async fn renew(
     let ca = replica.ca()?;
     let issued = sign(replica, &ca, renew.request, &renew.csr, identity)?;
     deadline.extend(&issued.chain);
+    tracing::debug!(%identity, "renewed a certificate");
     Ok(issued)
 }
 
@@ -229,7 +236,10 @@ async fn check_not_revoked(
                 Ok(())
             }
         }
-        Err(_) if expires_soon(chain, SystemTime::now()) => Ok(()),
+        Err(error) if expires_soon(chain, SystemTime::now()) => {
+            tracing::debug!(%error, "renewing without the leader: the certificate expires soon");
+            Ok(())
+        }
         Err(error) => Err(error.into()),
     }
 }

@@ -4,6 +4,7 @@ use causeway_catalog::{
     CommandOutcome, CommandRefusal, TokenKind, TokenRecord, TokenUser, UseToken,
 };
 use causeway_gateway_state::{ClusterReplica, RequestError};
+use causeway_model::ReasonCode;
 use causeway_transport::{Connection, exporter};
 use causeway_wire::join_token::{EXPORTER_LABEL, token_id_text, verify_join_proof};
 
@@ -19,13 +20,13 @@ pub(crate) fn check_csr(csr: &[u8]) -> Result<(), RequestError> {
         "the certificate request is {} bytes long, at most {MAX_CSR_BYTES} are allowed",
         csr.len()
     );
-    Err(RequestError::new("csr-too-large", message))
+    Err(RequestError::new(ReasonCode::CsrTooLarge, message))
 }
 
 /// The value that binds a proof to the TLS session of `connection`.
 pub(crate) fn session_binding(connection: &Connection) -> Result<[u8; 32], RequestError> {
     exporter(connection, EXPORTER_LABEL, b"")
-        .map_err(|error| RequestError::new("internal", error.to_string()))
+        .map_err(|error| RequestError::new(ReasonCode::Internal, error.to_string()))
 }
 
 /// A token proof from an unauthenticated client.
@@ -93,7 +94,7 @@ pub async fn redeem_token(
     }
     match replica.propose("token holder", UseToken { id, user }).await?.outcome {
         CommandOutcome::Token { kind } => Ok(kind),
-        _ => Err(RequestError::new("internal", "unexpected response from the registry")),
+        _ => Err(RequestError::new(ReasonCode::Internal, "unexpected response from the registry")),
     }
 }
 
@@ -104,5 +105,5 @@ fn unknown_token(replica: &ClusterReplica, id: &[u8; 8]) -> RequestError {
         "token {text} is not known to cluster {cluster}, or its secret is wrong: create a new one \
          with `causeway token create`"
     );
-    RequestError::new("token-unknown", message)
+    RequestError::new(ReasonCode::TokenUnknown, message)
 }

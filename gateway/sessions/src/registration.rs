@@ -5,7 +5,7 @@ use causeway_catalog::{Catalog, DeclarePorts};
 use causeway_gateway_state::{
     ClusterReplica, LiveWorkloads, RequestError, min_enforcing_version, protocol_mismatch,
 };
-use causeway_model::ServiceName;
+use causeway_model::{ReasonCode, ServiceName};
 use causeway_presence::{WorkloadRow, WorkloadService};
 use causeway_wire::control::{Advice, MAX_SERVED, Register, ServedService};
 use std::time::Duration;
@@ -37,7 +37,10 @@ pub(crate) async fn register(
         .iter()
         .find(|served| sidecar.protocol < min_enforcing_version(&catalog, &served.name))
     {
-        return Err(RequestError::new("sidecar-too-old", too_old_message(sidecar, &served.name)));
+        return Err(RequestError::new(
+            ReasonCode::SidecarTooOld,
+            too_old_message(sidecar, &served.name),
+        ));
     }
     drop(catalog);
     for served in &register.services {
@@ -68,6 +71,7 @@ pub(crate) async fn register(
         seq: 0,
         attached: true,
     };
+    tracing::debug!(services = row.services.len(), weight = row.weight, "registering");
     Ok(workloads.attach(row)?)
 }
 
@@ -75,7 +79,7 @@ pub(crate) async fn register(
 pub(crate) fn check_service_count(count: usize) -> Result<(), RequestError> {
     if count > MAX_SERVED {
         let message = format!("{count} services: a workload may serve at most {MAX_SERVED}");
-        return Err(RequestError::new("too-many-services", message));
+        return Err(RequestError::new(ReasonCode::TooManyServices, message));
     }
     Ok(())
 }
@@ -119,7 +123,8 @@ async fn ensure_may_serve(
         Ok(declared) => declared,
         // This replica may not have applied the token yet. A refusal stops the sidecar, so without
         // a leader the error is the registry's.
-        Err(_) => {
+        Err(error) => {
+            tracing::debug!(service = %served.name, %error, "asking the leader before a refusal");
             let current = replica.registry.current().await?;
             check_service(&current, sidecar, served, source)?
         }
@@ -145,7 +150,7 @@ fn check_service(
     catalog.may_serve(&sidecar.identity, name)?;
     if ports.is_empty() {
         return Err(RequestError::new(
-            "ports-missing",
+            ReasonCode::PortsMissing,
             format!("service {name} is registered without ports: list them with --serve"),
         ));
     }
@@ -167,5 +172,5 @@ fn check_service(
          fix --serve, or change the service's ports with `causeway apply` (kind Service)",
         sidecar.workload
     );
-    Err(RequestError::new("ports-differ", message))
+    Err(RequestError::new(ReasonCode::PortsDiffer, message))
 }

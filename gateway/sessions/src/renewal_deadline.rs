@@ -2,6 +2,7 @@
 
 use causeway_gateway_state::RequestError;
 use causeway_identity::{CertificateDer, MAX_CLOCK_SKEW, not_after};
+use causeway_model::ReasonCode;
 use causeway_runtime::clock::{unix_now, unix_secs};
 use causeway_transport::{Connection, close, peer_chain};
 use causeway_wire::CloseCode;
@@ -41,12 +42,12 @@ impl RenewalDeadline {
             return Ok(());
         }
         let remote = self.connection.remote_address();
-        let reason = "certificate-expired";
+        let reason = ReasonCode::CertificateExpired;
         let message = format!(
             "the certificate of this connection expired {ago} s ago: reconnect with a valid one, \
              or join again"
         );
-        tracing::warn!(%remote, reason, "renewal refused: {message}");
+        tracing::warn!(%remote, reason = reason.as_str(), "renewal refused: {message}");
         close(&self.connection, CloseCode::GoingAway, &message);
         Err(RequestError::new(reason, message))
     }

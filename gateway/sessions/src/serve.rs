@@ -7,10 +7,11 @@ use crate::stream::{
     FRAME_TIMEOUT, MeteredReader, SidecarSessionError, SidecarWriter, read_message,
 };
 use causeway_gateway_state::{ConnectionLimitError, GatewayState, refusal};
-use causeway_model::SpiffeId;
+use causeway_model::{ReasonCode, SpiffeId};
+use causeway_runtime::{InSpan, log_span};
 use causeway_transport::{Connection, FrameReader, FrameWriter, close, peer_chain};
 use causeway_wire::CloseCode;
-use causeway_wire::control::{Hello, ToGateway, Welcome};
+use causeway_wire::control::{Hello, INCARNATIONS, ToGateway, Welcome};
 
 /// Serves one connection until it ends. `identity` is the one in its certificate, if any.
 pub async fn serve(state: GatewayState, connection: Connection, identity: Option<SpiffeId>) {
@@ -34,7 +35,7 @@ pub async fn serve(state: GatewayState, connection: Connection, identity: Option
         Ok(Some(mut session)) => {
             let workload = session.workload();
             tokio::select! {
-                ended = session.run() => ended,
+                ended = session.run().in_span(move || log_span!("session", %workload)) => ended,
                 () = crate::silence::wait(&state, &connection, workload) => Ok(()),
             }
         }
@@ -62,7 +63,7 @@ pub async fn serve(state: GatewayState, connection: Connection, identity: Option
 /// Closes a connection that exceeds a connection limit.
 fn refuse(connection: &Connection, sidecar: &str, limit: &ConnectionLimitError) {
     let code = CloseCode::Overloaded;
-    tracing::warn!(sidecar, reason = code.reason(), "control connection refused: {limit}");
+    tracing::warn!(sidecar, reason = code.reason().as_str(), "control connection refused: {limit}");
     close(connection, code, &limit.to_string());
 }
 
@@ -73,18 +74,32 @@ async fn handle_connection<'a>(
     identity: Option<SpiffeId>,
 ) -> Result<Option<Box<SidecarSession<'a>>>, SidecarSessionError> {
     let opened = tokio::time::timeout(FRAME_TIMEOUT, connection.accept_bi()).await;
-    let Ok(Ok((send, receive))) = opened else { return Ok(None) };
+    let (send, receive) = match opened {
+        Ok(Ok(stream)) => stream,
+        Ok(Err(error)) => {
+            tracing::debug!(%error, "the sidecar left before its hello");
+            return Ok(None);
+        }
+        Err(_elapsed) => {
+            tracing::debug!("the sidecar sent no hello in time");
+            return Ok(None);
+        }
+    };
     let mut out = SidecarWriter(FrameWriter::new(send));
     let mut input = FrameReader::new(receive);
     let first = read_message(&mut input).await?;
     let Some(ToGateway::Hello(hello)) = first else {
         return Err(SidecarSessionError::Protocol("the first frame is not a hello".into()));
     };
+    // An older sidecar would skip a welcome with a lineage.
+    let reads_lineage = hello.version.protocol >= INCARNATIONS;
+    let lineage = if reads_lineage { state.replica.catalog().lineage() } else { None };
     out.send(Welcome {
         version: causeway_wire::control::own_version(),
         cluster: state.replica.cluster(),
         node: state.replica.node.id(),
         unix_time: causeway_runtime::clock::unix_now(),
+        lineage,
     })
     .await?;
     let reader = MeteredReader { input, meter: state.metrics.meter("ctl") };
@@ -109,6 +124,7 @@ async fn dispatch<'a>(
                 &mut out,
                 &mut reader.input,
             )
+            .in_span(|| log_span!("join"))
             .await?;
             out.finish(connection).await;
             Ok(None)
@@ -132,16 +148,26 @@ async fn dispatch<'a>(
             let message = format!(
                 "workload id {workload} was not issued to {identity}: attach to get a new one"
             );
-            out.send(refusal(0, "workload-id-foreign", message)).await?;
+            out.send(refusal(0, ReasonCode::WorkloadIdForeign, message)).await?;
             out.finish(connection).await;
             Ok(None)
         }
         (Some(identity), Some(workload)) => {
             let release: String = hello.version.release.chars().take(64).collect();
-            let peer_trust = peer_chain(connection)
-                .and_then(|chain| state.replica.node.bundles().peer_trust(&chain).ok());
+            let peer_trust = peer_chain(connection).and_then(|chain| {
+                state
+                    .replica
+                    .node
+                    .bundles()
+                    .peer_trust(&chain)
+                    .inspect_err(|error| {
+                        tracing::debug!(%error, "the certificate is no longer trusted");
+                    })
+                    .ok()
+            });
             let svid_keys = peer_trust.iter().map(|peer_trust| *peer_trust.key()).collect();
             let protocol = hello.version.protocol;
+            tracing::debug!(%workload, release, protocol, "starting a session");
             let sidecar = AttachedSidecar { identity, workload, release, protocol, svid_keys };
             let session = SidecarSession::new(state, connection, sidecar, peer_trust, out, reader)?;
             Ok(Some(Box::new(session)))

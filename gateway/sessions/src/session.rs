@@ -375,7 +375,7 @@ impl<'h> SidecarSession<'h> {
             tracing::warn!(
                 workload = %self.sidecar.workload,
                 identity = %self.sidecar.identity,
-                reason = refused.reason,
+                reason = refused.reason.as_str(),
                 "registration refused: {}",
                 refused.message
             );
@@ -446,7 +446,7 @@ impl<'h> SidecarSession<'h> {
             return Ok(());
         }
         // Routes go first, because the sidecar may connect as soon as it has endpoints.
-        self.send_routes(name).await?;
+        self.send_routes(&self.state.replica.catalog(), name).await?;
         let requester = ViewRequester {
             locality: &self.locality,
             workload: self.sidecar.workload,

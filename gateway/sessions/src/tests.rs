@@ -11,6 +11,7 @@ mod near;
 mod reattach;
 mod revocations;
 mod routes;
+mod versions;
 
 use crate::attached_sidecar::AttachedSidecar;
 use crate::fixture::{Client, Fixture, SOON};
@@ -129,7 +130,7 @@ async fn certificate_requests_are_throttled_before_and_after_attaching() {
             sidecar.send(Renew { request, csr: vec![0; 9000] }).await;
         }
         let refused = |message| match message {
-            ToSidecar::Refused(refused) => Some((refused.request, refused.reason)),
+            ToSidecar::Refused(refused) => Some((refused.request, refused.reason.to_string())),
             _ => None,
         };
         for request in 1..=5 {
@@ -197,7 +198,7 @@ async fn ask<M: Into<ToGateway>>(
     sidecar.send(message).await;
     let answer = |message| match message {
         ToSidecar::Issued(_) => Some(Ok(())),
-        ToSidecar::Refused(refusal) => Some(Err(refusal.reason)),
+        ToSidecar::Refused(refusal) => Some(Err(refusal.reason.to_string())),
         _ => None,
     };
     sidecar.receive(answer).await
@@ -312,7 +313,11 @@ async fn controller_assigned_ports_may_differ_from_the_declared_ones() {
             source,
         )
         .await;
-        assert_eq!(registered.map_err(|refused| refused.reason), expected, "{port} {source:?}");
+        assert_eq!(
+            registered.map_err(|refused| refused.reason.as_str()),
+            expected,
+            "{port} {source:?}"
+        );
     }
     gateway.stop().await;
 }
@@ -330,7 +335,7 @@ async fn without_a_leader_no_registration_is_refused_permanently() {
     )
     .await
     .unwrap_err();
-    assert_eq!(refused.reason, "service-unknown", "the leader says so");
+    assert_eq!(refused.reason.as_str(), "service-unknown", "the leader says so");
     gateway.state.replica.registry.shutdown().await.unwrap();
     let refused = registration::register(
         &gateway.state.replica,
@@ -341,7 +346,10 @@ async fn without_a_leader_no_registration_is_refused_permanently() {
     )
     .await
     .unwrap_err();
-    assert!(["no-quorum", "registry-failed", "timeout"].contains(&refused.reason), "{refused:?}");
+    assert!(
+        ["no-quorum", "registry-failed", "timeout"].contains(&refused.reason.as_str()),
+        "{refused:?}"
+    );
     gateway.stop().await;
 }
 
@@ -367,7 +375,7 @@ impl Sidecar {
         self.send(question).await;
         self.receive(|message| match message {
             ToSidecar::VipIs(is) => Some((is.request, Ok((is.name.to_string(), is.vip.get())))),
-            ToSidecar::Refused(refused) => Some((refused.request, Err(refused.reason))),
+            ToSidecar::Refused(refused) => Some((refused.request, Err(refused.reason.to_string()))),
             _ => None,
         })
         .await

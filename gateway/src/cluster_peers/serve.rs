@@ -11,8 +11,9 @@ use causeway_gateway_state::{
     refusal, seal_rotation,
 };
 use causeway_identity::{ClusterCa, SealKey, csr_key_id};
-use causeway_model::{GatewayFacts, GatewayName, GatewayRole, NodeId, SpiffeId};
+use causeway_model::{GatewayFacts, GatewayName, GatewayRole, NodeId, ReasonCode, SpiffeId};
 use causeway_presence::PresenceMessage;
+use causeway_runtime::{InSpan, log_span};
 use causeway_store::RaftCallError;
 use causeway_transport::{Connection, FrameReader, FrameWriter, RecvStream, SendStream, close};
 use causeway_wire::CloseCode;
@@ -28,9 +29,6 @@ use std::time::{Duration, Instant, SystemTime};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of addresses per gateway.
 const MAX_ADDRS: usize = 16;
-
-/// Refusal reason for a removed gateway.
-pub(crate) const GATEWAY_REMOVED: &str = "gateway-removed";
 
 /// A sibling's node id and the role in its certificate.
 #[derive(Clone, Copy)]
@@ -49,6 +47,7 @@ pub(crate) async fn serve(
     let _admitted = state.forwarder.admit_control(connection.remote_address());
     state.addresses.record_remote_addr((None, caller.node), connection.remote_address());
     peers.handle_accepted(caller.node);
+    let span = move || log_span!("gateway", node = %caller.node);
     let stop = state.tasks.token();
     let deadline = RenewalDeadline::new(connection);
     loop {
@@ -56,14 +55,14 @@ pub(crate) async fn serve(
             stream = connection.accept_bi() => match stream {
                 Ok((send, receive)) => {
                     let replying = reply(state.clone(), caller, deadline.clone(), send, receive);
-                    state.tasks.spawn("gateway call", replying);
+                    state.tasks.spawn("gateway call", replying.in_span(span));
                 }
                 Err(_) => return,
             },
             stream = connection.accept_uni() => match stream {
                 Ok(receive) => {
                     let reading = read_presence(peers.clone(), state.clone(), caller, receive);
-                    state.tasks.spawn("gateway presence", reading);
+                    state.tasks.spawn("gateway presence", reading.in_span(span));
                 }
                 Err(_) => return,
             },
@@ -78,8 +77,20 @@ pub(crate) async fn serve(
 /// Serves a gateway without a certificate, which may only join with a token.
 pub(crate) async fn serve_join(replica: &ClusterReplica, connection: &Connection) {
     let read_request = async {
-        let (send, receive) = connection.accept_bi().await.ok()?;
-        let message = FrameReader::new(receive).next::<PeerMessage>().await.ok()??;
+        let (send, receive) = connection
+            .accept_bi()
+            .await
+            .inspect_err(|error| {
+                tracing::debug!(%error, "a joining gateway left");
+            })
+            .ok()?;
+        let message = FrameReader::new(receive)
+            .next::<PeerMessage>()
+            .await
+            .inspect_err(|error| {
+                tracing::debug!(%error, "cannot read a join request");
+            })
+            .ok()??;
         Some((FrameWriter::new(send), message))
     };
     let Ok(Some((mut writer, message))) = tokio::time::timeout(REQUEST_TIMEOUT, read_request).await
@@ -87,22 +98,26 @@ pub(crate) async fn serve_join(replica: &ClusterReplica, connection: &Connection
         return close(connection, CloseCode::ProtocolViolation, "timed out waiting for a request");
     };
     let reply = match message {
-        PeerMessage::Join(join) => match admit(replica, connection, &join).await {
-            Ok(joined) => joined.into(),
-            Err(error) => {
-                let refused = error.into_refusal(0);
-                tracing::warn!(
-                    remote = %connection.remote_address(),
-                    reason = refused.reason,
-                    "gateway join refused: {}", refused.message
-                );
-                refused.into()
+        PeerMessage::Join(join) => {
+            match admit(replica, connection, &join).in_span(|| log_span!("join")).await {
+                Ok(joined) => joined.into(),
+                Err(error) => {
+                    let refused = error.into_refusal(0);
+                    tracing::warn!(
+                        remote = %connection.remote_address(),
+                        reason = refused.reason.as_str(),
+                        "gateway join refused: {}", refused.message
+                    );
+                    refused.into()
+                }
             }
-        },
-        _ => {
-            refusal(0, "no-certificate", "a connection without an SVID may only join with a token")
-                .into()
         }
+        _ => refusal(
+            0,
+            ReasonCode::NoCertificate,
+            "a connection without an SVID may only join with a token",
+        )
+        .into(),
     };
     if writer.send::<PeerMessage>(&reply).await.is_ok() {
         let _ = writer.finish();
@@ -118,13 +133,13 @@ fn check_kind(kind: &TokenKind, requested: GatewayRole) -> Result<(), RequestErr
         TokenKind::Gateway { role } => {
             let message =
                 format!("the token is for role {role}, but the gateway requested {requested}");
-            Err(RequestError::new("token-wrong-kind", message))
+            Err(RequestError::new(ReasonCode::TokenWrongKind, message))
         }
         TokenKind::Workload { .. } => {
-            Err(RequestError::new("token-wrong-kind", "the token is for a workload"))
+            Err(RequestError::new(ReasonCode::TokenWrongKind, "the token is for a workload"))
         }
         TokenKind::Operator { .. } => {
-            Err(RequestError::new("token-wrong-kind", "the token is for an operator"))
+            Err(RequestError::new(ReasonCode::TokenWrongKind, "the token is for an operator"))
         }
     }
 }
@@ -140,7 +155,7 @@ async fn admit(
     {
         let message =
             format!("a gateway needs 1 to {MAX_ADDRS} addresses: pass --listen or --advertise");
-        return Err(RequestError::new("bad-addresses", message));
+        return Err(RequestError::new(ReasonCode::BadAddresses, message));
     }
     let presented = PresentedToken { id: join.token, proof: &join.proof, csr: &join.csr };
     let token = verify_token_proof(replica, connection, presented).await?;
@@ -210,7 +225,7 @@ async fn renew(
         "the registry has no {role} {node}: if this persists, use a new --data-dir and a new token \
          of role {role}"
     );
-    Err(RequestError::new("gateway-unknown", message))
+    Err(RequestError::new(ReasonCode::GatewayUnknown, message))
 }
 
 /// Handles one request.
@@ -224,10 +239,17 @@ async fn reply(
     let SiblingIdentity { node, role } = caller;
     let mut writer = FrameWriter::new(send);
     let mut reader = FrameReader::new(receive);
-    let Ok(Ok(Some(message))) =
-        tokio::time::timeout(REQUEST_TIMEOUT, reader.next::<PeerMessage>()).await
-    else {
-        return;
+    let message = match tokio::time::timeout(REQUEST_TIMEOUT, reader.next::<PeerMessage>()).await {
+        Ok(Ok(Some(message))) => message,
+        Ok(Ok(None)) => return,
+        Ok(Err(error)) => {
+            tracing::debug!(%error, "cannot read a call");
+            return;
+        }
+        Err(_elapsed) => {
+            tracing::debug!("a call did not arrive in time");
+            return;
+        }
     };
     let reply: PeerMessage = match message {
         PeerMessage::Call(_)
@@ -239,13 +261,13 @@ async fn reply(
             if !may_call(role, MembershipStatus::of(&state.replica, node), call.method) =>
         {
             let message = format!("{role} {node} may not change the registry: it is a forwarder");
-            refusal(0, "wrong-role", message).into()
+            refusal(0, ReasonCode::WrongRole, message).into()
         }
         PeerMessage::Call(call) => {
             match state.replica.registry.handle_call(node, call.method, call.body).await {
                 Ok(body) => Reply { body }.into(),
                 Err(RaftCallError::Refused { reason, message }) => {
-                    refusal(0, &reason, message).into()
+                    refusal(0, reason, message).into()
                 }
                 Err(error) => refusal(0, error.reason(), error.to_string()).into(),
             }
@@ -302,7 +324,7 @@ async fn reply(
                 Err(error) => error.into_refusal(0).into(),
             }
         }
-        _ => refusal(0, "protocol-violation", "not a request").into(),
+        _ => refusal(0, ReasonCode::ProtocolViolation, "not a request").into(),
     };
     if writer.send(&reply).await.is_ok() {
         let _ = writer.finish();
@@ -312,7 +334,7 @@ async fn reply(
 /// The refusal for a removed gateway, which makes it exit.
 fn removed_refusal(node: NodeId) -> Refusal {
     let message = causeway_catalog::CommandRefusal::GatewayRemoved { node }.to_string();
-    refusal(0, GATEWAY_REMOVED, message)
+    refusal(0, ReasonCode::GatewayRemoved, message)
 }
 
 /// Records the caller's addresses and locality. Its role cannot change.
@@ -323,7 +345,7 @@ async fn record_facts(
 ) -> Result<(), RequestError> {
     if facts.node != node || facts.role != role || replica.role_of(node) != Some(role) {
         let message = format!("{role} {node} may only change its own addresses and locality");
-        return Err(RequestError::new("wrong-role", message));
+        return Err(RequestError::new(ReasonCode::WrongRole, message));
     }
     replica.propose(&format!("gateway {node}"), UpdateGateway { facts }).await?;
     Ok(())
@@ -337,7 +359,10 @@ fn record_name(
     name: GatewayName,
 ) -> Result<(), RequestError> {
     if replica.role_of(node) != Some(role) {
-        return Err(RequestError::new("wrong-role", format!("the registry has no {role} {node}")));
+        return Err(RequestError::new(
+            ReasonCode::WrongRole,
+            format!("the registry has no {role} {node}"),
+        ));
     }
     siblings.set_gateway_name(node, name);
     Ok(())
@@ -405,7 +430,7 @@ fn handle_presence(
     let known = state.replica.catalog().gateway(node).map(|gateway| gateway.role);
     if !may_send_presence(role, known, &message) {
         return Err(RequestError::new(
-            "wrong-role",
+            ReasonCode::WrongRole,
             format!("{role} {node} has no workloads: no sidecar attaches to it"),
         ));
     }
@@ -417,7 +442,7 @@ fn handle_presence(
     });
     if let Some(error) = bad {
         tracing::warn!(
-            gateway = %node, reason = error.reason(),
+            gateway = %node, reason = error.reason().as_str(),
             "ignoring invalid rows from a gateway, the first error is: {error}; check whether it \
              runs another release"
         );
@@ -438,7 +463,9 @@ async fn read_presence(
     if known {
         state.workloads.update_presence(|presence| presence.handle_peer_up(Instant::now(), node));
     }
-    while let Ok(Some(message)) = reader.next::<PeerMessage>().await {
+    while let Ok(Some(message)) = reader.next::<PeerMessage>().await.inspect_err(|error| {
+        tracing::debug!(%error, "the presence stream ended");
+    }) {
         meter.skipped(reader.skipped());
         let presence = match message {
             PeerMessage::Presence(presence) => presence,
@@ -476,7 +503,10 @@ async fn read_presence(
         if let Err(RequestError { reason, message: cause }) =
             handle_presence(&peers, &state, caller, &presence.body)
         {
-            tracing::debug!(gateway = %node, reason, cause, "presence message rejected");
+            tracing::debug!(
+                gateway = %node, reason = reason.as_str(), cause,
+                "presence message rejected"
+            );
         }
     }
     meter.skipped(reader.skipped());

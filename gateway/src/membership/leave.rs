@@ -42,7 +42,10 @@ async fn resign(replica: &ClusterReplica, siblings: &SiblingGateways) {
         match set_voters(replica, next).await {
             Ok(()) => return,
             Err(error) => {
-                tracing::debug!(reason = error.reason(), "vote not handed over yet: {error}")
+                tracing::debug!(
+                    reason = error.reason().as_str(),
+                    "vote not handed over yet: {error}"
+                )
             }
         }
         tokio::time::sleep(RETRY_INTERVAL).await;

@@ -16,7 +16,7 @@ use crate::state::{GatewayState, RootId, root_id};
 use crate::{ClusterReplica, OwnStatus};
 use causeway_catalog::{ActivateRoot, CaState, Catalog, DropRoot, LinkRecord, StageRoot};
 use causeway_identity::{CaSummary, ClusterCa, IdentityError, OperatorCa, fingerprint};
-use causeway_model::{RevokedSubject, TrustDomain};
+use causeway_model::{ReasonCode, RevokedSubject, TrustDomain};
 use causeway_runtime::clock::next_tick;
 use causeway_store::ProposeError;
 use std::collections::BTreeSet;
@@ -60,11 +60,11 @@ pub enum RotateCaError {
 
 impl RotateCaError {
     /// Stable reason code.
-    pub fn reason(&self) -> &'static str {
+    pub fn reason(&self) -> ReasonCode {
         match self {
-            Self::Node(_) => "cannot-sign",
-            Self::FromFiles(_) => "ca-from-files",
-            Self::Unnamed(_) => "bad-ca-chain",
+            Self::Node(_) => ReasonCode::CannotSign,
+            Self::FromFiles(_) => ReasonCode::CaFromFiles,
+            Self::Unnamed(_) => ReasonCode::BadCaChain,
             Self::Identity(error) => error.reason(),
             Self::Propose(error) => error.reason(),
         }
@@ -229,7 +229,7 @@ pub async fn run(state: GatewayState) {
             _ => continue,
         };
         if let Err(error) = stepped {
-            tracing::warn!(reason = error.reason(), "root rotation is stalled: {error}");
+            tracing::warn!(reason = error.reason().as_str(), "root rotation is stalled: {error}");
         }
     }
 }

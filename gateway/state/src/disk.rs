@@ -284,6 +284,7 @@ mod tests {
                 DiskSpace { free: free_mib << 20, total: total_mib << 20 },
             )
             .state
+            .to_string()
         };
         assert_eq!(state(10_000, 100_000), "ok");
         assert_eq!(state(4_999, 100_000), "warning", "less than a twentieth");

@@ -2,7 +2,7 @@
 
 use crate::node::NodeError;
 use causeway_identity::{IdentityError, VerifyError};
-use causeway_model::NodeId;
+use causeway_model::{MaybeKnown, NodeId, ReasonCode};
 use causeway_presence::RowError;
 use causeway_store::ProposeError;
 use causeway_wire::view::Refusal;
@@ -18,20 +18,20 @@ const MAX_MESSAGE_BYTES: usize = 2048;
 #[error("{message}")]
 pub struct RequestError {
     /// Stable reason code.
-    pub reason: &'static str,
+    pub reason: ReasonCode,
     /// Message for the operator.
     pub message: String,
 }
 
 impl RequestError {
     /// Creates an error with a stable `reason` code.
-    pub fn new(reason: &'static str, message: impl Into<String>) -> Self {
+    pub fn new(reason: ReasonCode, message: impl Into<String>) -> Self {
         Self { reason, message: message.into() }
     }
 
     /// The replica of gateway `node` is empty.
     pub fn not_ready(node: NodeId) -> Self {
-        Self::new("not-ready", format!("gateway {node}: {REGISTRY_NOT_RECEIVED}"))
+        Self::new(ReasonCode::NotReady, format!("gateway {node}: {REGISTRY_NOT_RECEIVED}"))
     }
 
     /// The reply to the request with this id, or 0 if it has none.
@@ -43,7 +43,7 @@ impl RequestError {
 /// A request only uses the node's keys, so any failure means that this gateway cannot sign.
 impl From<NodeError> for RequestError {
     fn from(error: NodeError) -> Self {
-        Self::new("cannot-sign", error.to_string())
+        Self::new(ReasonCode::CannotSign, error.to_string())
     }
 }
 
@@ -66,8 +66,14 @@ from_errors_with_reason!(
 );
 
 /// Builds the reply that refuses a request, truncating long messages.
-pub fn refusal(request: u32, reason: &str, message: impl Into<String>) -> Refusal {
+pub fn refusal(
+    request: u32,
+    reason: impl Into<MaybeKnown<ReasonCode>>,
+    message: impl Into<String>,
+) -> Refusal {
     let mut message: String = message.into();
     message.truncate(message.floor_char_boundary(MAX_MESSAGE_BYTES));
-    Refusal { request, reason: reason.to_owned(), message }
+    let reason = reason.into();
+    tracing::debug!(request, reason = reason.as_str(), cause = message, "refused a request");
+    Refusal { request, reason, message }
 }

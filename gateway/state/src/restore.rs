@@ -12,7 +12,9 @@ pub use recover::{Recovered, recover};
 use crate::node::{GatewayDataDir, NodeError, NodeFile, SealKeyRing, ca_key, encode_roots};
 use causeway_catalog::ClusterState;
 use causeway_identity::{IdentityError, SVID_TTL, SealKey, Svid};
-use causeway_model::{ClusterName, GatewayFacts, GatewayRole, NodeId, Revision, SpiffeId};
+use causeway_model::{
+    ClusterName, GatewayFacts, GatewayRole, Incarnation, NodeId, Revision, SpiffeId,
+};
 use causeway_store::{BackupError, RegistryBackup, StoreConfig, StoreError};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -76,8 +78,8 @@ impl RestoreError {
             Self::Occupied { .. } => "data-dir-occupied",
             Self::NoGateway { .. } => "no-gateway",
             Self::WrongKey { .. } => "wrong-seal-key",
-            Self::Identity(error) => error.reason(),
-            Self::Store(error) => error.reason(),
+            Self::Identity(error) => error.reason().as_str(),
+            Self::Store(error) => error.reason().as_str(),
         }
     }
 }
@@ -148,6 +150,7 @@ fn write_data_dir(
         link_addrs: Vec::new(),
     };
     catalog.replace_gateways(facts.clone(), causeway_runtime::clock::unix_now());
+    catalog.start_incarnation(Incarnation(rand::random()));
     let mut restored = Restored {
         cluster: backup.cluster.clone(),
         node,

@@ -7,7 +7,7 @@ use crate::node::{NodeError, SealKeyStore};
 use crate::{ClusterPeers, ClusterReplica, RequestError};
 use causeway_catalog::{Catalog, CommandRefusal, RotateSealKey, SealRotation};
 use causeway_identity::{IdentityError, SealKey};
-use causeway_model::{GatewayRole, NodeId};
+use causeway_model::{GatewayRole, NodeId, ReasonCode};
 use causeway_runtime::DiskError;
 use causeway_wire::peer::{AskSealKey, FactsUpdated, PeerMessage, SealKeyCopy};
 use futures_util::future::join_all;
@@ -39,7 +39,9 @@ pub async fn rotate(
     let revision = replica.propose(by, command).await?.revision;
     // The operator copies the key file next.
     let _ = replica.registry.wait_applied(revision, REQUEST_TIMEOUT).await;
-    let _ = write(replica, move |store| store.update_key_file(ring.keys())).await;
+    if let Err(error) = write(replica, move |store| store.update_key_file(ring.keys())).await {
+        tracing::debug!(%error, "the seal key file is not updated yet");
+    }
     Ok(missing)
 }
 
@@ -55,8 +57,13 @@ async fn distribute(
     let requests =
         others.iter().map(|node| peers.request(*node, copy.clone().into(), REQUEST_TIMEOUT));
     let replies = join_all(requests).await;
-    let failed = others.iter().zip(replies).filter(|(_, reply)| reply.is_err());
-    let missing: Vec<NodeId> = failed.map(|(node, _)| *node).collect();
+    let mut missing = Vec::new();
+    for (node, reply) in others.iter().zip(replies) {
+        if let Err(error) = reply {
+            tracing::debug!(%node, %error, "a gateway has not stored the seal key");
+            missing.push(*node);
+        }
+    }
     if missing.len() * 2 <= others.len() {
         return Ok(missing);
     }
@@ -66,7 +73,7 @@ async fn distribute(
          these did not: {}; check with `causeway gateways` that they run this release",
         names.join(", ")
     );
-    Err(RequestError::new("no-quorum", message))
+    Err(RequestError::new(ReasonCode::NoQuorum, message))
 }
 
 /// Answers the gateway `node`, which sends a key to store, or else asks for the current one.
@@ -79,7 +86,10 @@ pub async fn serve(
     let catalog = replica.catalog();
     let (_, ring) = replica.open_seal(&catalog)?;
     if catalog.gateway(node).is_none_or(|gateway| gateway.role != GatewayRole::Gateway) {
-        return Err(RequestError::new("wrong-role", format!("{node} is not a signing gateway")));
+        return Err(RequestError::new(
+            ReasonCode::WrongRole,
+            format!("{node} is not a signing gateway"),
+        ));
     }
     match request {
         PeerMessage::SealKey(copy) => store(replica, &copy).await.map(|()| FactsUpdated {}.into()),
@@ -96,7 +106,10 @@ pub async fn run(replica: Arc<ClusterReplica>, peers: ClusterPeers) {
     let mut done = None;
     while registry.wait_for(|catalog| rotation(catalog) != done.as_ref()).await.is_ok() {
         let catalog = replica.catalog();
-        let Ok((_, ring)) = replica.open_seal(&catalog) else {
+        let opened = replica.open_seal(&catalog).inspect_err(|error| {
+            tracing::debug!(%error, "asking the other gateways for the seal key");
+        });
+        let Ok((_, ring)) = opened else {
             join_all(other_signers(&replica).into_iter().map(|node| fetch(&replica, &peers, node)))
                 .await;
             tokio::time::sleep(RETRY_INTERVAL).await;
@@ -113,7 +126,10 @@ pub async fn run(replica: Arc<ClusterReplica>, peers: ClusterPeers) {
 }
 
 async fn fetch(replica: &ClusterReplica, peers: &ClusterPeers, node: NodeId) {
-    let reply = peers.request(node, AskSealKey {}.into(), REQUEST_TIMEOUT).await;
+    let reply =
+        peers.request(node, AskSealKey {}.into(), REQUEST_TIMEOUT).await.inspect_err(|error| {
+            tracing::debug!(%node, %error, "cannot fetch the seal key");
+        });
     if let Ok(PeerMessage::SealKey(copy)) = reply
         && let Err(error) = store(replica, &copy).await
     {
@@ -133,7 +149,7 @@ async fn write(
     let node = replica.node.clone();
     match tokio::task::spawn_blocking(move || write(node.seal_store())).await {
         Ok(written) => Ok(written.map_err(NodeError::from)?),
-        Err(error) => Err(RequestError::new("internal", error.to_string())),
+        Err(error) => Err(RequestError::new(ReasonCode::Internal, error.to_string())),
     }
 }
 

@@ -1,7 +1,7 @@
 //! The connections that this gateway dialed to the other gateways of its cluster, and requests over
 //! them. The registry uses them as its Raft transport.
 
-use causeway_model::{GatewayFacts, GatewayName, NodeId};
+use causeway_model::{GatewayFacts, GatewayName, NodeId, ReasonCode};
 use causeway_presence::{Incarnation, PresenceMessage};
 use causeway_store::{RaftCallError, RaftCallFuture, RaftTransport};
 use causeway_transport::{Connection, FrameReader, FrameWriter, close, close_reason_text};
@@ -39,6 +39,20 @@ struct Inner {
 /// Connections to the other gateways. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct ClusterPeers(Arc<Inner>);
+
+/// Why no gateway recorded a forwarder's facts.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum PublishFactsError {
+    /// There was no gateway to ask.
+    #[error("no gateway of the cluster is connected")]
+    NotConnected,
+    /// The last gateway that was asked sent another kind of message.
+    #[error("unexpected reply from gateway {0}")]
+    UnexpectedReply(NodeId),
+    /// The call to the last gateway failed.
+    #[error("gateway {0}: {1}")]
+    Call(NodeId, RaftCallError),
+}
 
 impl ClusterPeers {
     fn connection(&self, node: NodeId) -> Option<Connection> {
@@ -136,14 +150,14 @@ impl ClusterPeers {
 
     /// Asks a connected gateway to record this forwarder's facts, because forwarders may not write
     /// to the registry.
-    pub async fn publish_facts(&self, facts: &GatewayFacts) -> Result<(), String> {
+    pub async fn publish_facts(&self, facts: &GatewayFacts) -> Result<(), PublishFactsError> {
         let message: PeerMessage = UpdateFacts { facts: facts.clone() }.into();
-        let mut cause = "no gateway of the cluster is connected".to_owned();
+        let mut cause = PublishFactsError::NotConnected;
         for node in self.connected() {
             match self.request(node, message.clone(), Duration::from_secs(5)).await {
                 Ok(PeerMessage::FactsUpdated(_)) => return Ok(()),
-                Ok(_) => cause = format!("unexpected reply from gateway {node}"),
-                Err(error) => cause = format!("gateway {node}: {error}"),
+                Ok(_) => cause = PublishFactsError::UnexpectedReply(node),
+                Err(error) => cause = PublishFactsError::Call(node, error),
             }
         }
         Err(cause)
@@ -199,7 +213,11 @@ pub async fn exchange(
         }
         Ok(Some(reply)) => Ok(reply),
         // The request may have been executed, so it must not be reported as unsent.
-        Ok(None) | Err(_) => Err(RaftCallError::Timeout),
+        Ok(None) => Err(RaftCallError::Timeout),
+        Err(error) => {
+            tracing::debug!(remote = %connection.remote_address(), %error, "a call got no reply");
+            Err(RaftCallError::Timeout)
+        }
     }
 }
 
@@ -216,7 +234,7 @@ impl RaftTransport for ClusterPeers {
             match peers.request(to, Call { method, body }.into(), timeout).await? {
                 PeerMessage::Reply(reply) => Ok(reply.body),
                 _ => Err(RaftCallError::Refused {
-                    reason: "protocol-violation".into(),
+                    reason: ReasonCode::ProtocolViolation.into(),
                     message: "not a reply".into(),
                 }),
             }

@@ -5,6 +5,7 @@ use crate::error_chain::with_causes;
 use bytes::Bytes;
 use causeway_api::ApiProblem;
 use causeway_api::context::ContextFile;
+use causeway_model::{MaybeKnown, ReasonCode};
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
 use http::{HeaderValue, Method, Request, StatusCode};
 use http_body_util::BodyExt;
@@ -42,7 +43,7 @@ pub(crate) enum GatewayAdminError {
     #[error("{message} ({reason})")]
     Refused {
         /// The machine-readable reason.
-        reason: String,
+        reason: MaybeKnown<ReasonCode>,
         /// The human-readable message.
         message: String,
         /// The response body.
@@ -55,10 +56,10 @@ pub(crate) enum GatewayAdminError {
 
 impl GatewayAdminError {
     /// The machine-readable reason.
-    pub(crate) fn reason(&self) -> &str {
+    pub(crate) fn reason(&self) -> MaybeKnown<ReasonCode> {
         match self {
-            Self::Refused { reason, .. } => reason,
-            _ => "unreachable",
+            Self::Refused { reason, .. } => reason.clone(),
+            _ => ReasonCode::Unreachable.into(),
         }
     }
 }
@@ -108,11 +109,15 @@ impl GatewayAdminApi {
             }
             exchanged => exchanged,
         };
+        if !method.is_safe() || !status.is_success() {
+            let path = path.split('?').next();
+            tracing::debug!(%method, path, status = status.as_u16(), "called the gateway");
+        }
         if status.is_success() {
             return Ok(answer);
         }
         let problem: ApiProblem = serde_json::from_slice(&answer).unwrap_or_else(|_| ApiProblem {
-            reason: "http-error".to_owned(),
+            reason: "http-error".into(),
             message: format!("{method} {path} returned status {status}"),
         });
         Err(GatewayAdminError::Refused {

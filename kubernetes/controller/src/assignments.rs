@@ -9,6 +9,7 @@ use crate::inventory::{ClusterInventory, NodeObject, PodObject};
 use crate::labels::SERVICE_NAME;
 use crate::pods::{DeclaredSnapshot, PodServices};
 use causeway_api::{AssignmentsRequest, DescriptionsRequest, WorkloadInfo};
+use causeway_model::ReasonCode;
 use causeway_runtime::ReadyGuard;
 use futures_util::StreamExt;
 use http::Method;
@@ -119,7 +120,9 @@ impl GatewaySync {
             }
             Err(error) => {
                 // Expected while the gateway starts (no context yet) or after a restart (no state).
-                if std::mem::take(&mut self.is_synced) && error.reason() != "assignments-unknown" {
+                if std::mem::take(&mut self.is_synced)
+                    && error.reason() != ReasonCode::AssignmentsUnknown
+                {
                     tracing::warn!(
                         %error,
                         "cannot send service assignments to the gateway, retrying"

@@ -7,6 +7,7 @@
 mod assignment;
 mod backends;
 mod cache;
+mod condition_reason;
 mod gateways;
 mod listeners;
 mod objects;
@@ -25,6 +26,7 @@ use crate::admin::{GatewayAdminApi, GatewayAdminError};
 use crate::pods::DeclaredSnapshot;
 use cache::IngressObjects;
 use causeway_api::ingresses::IngressesRequest;
+use causeway_model::ReasonCode;
 use futures_util::StreamExt;
 use http::Method;
 use k8s_openapi::jiff::Timestamp;
@@ -98,7 +100,7 @@ pub(crate) async fn run(
 
 fn warn_once(error: &GatewayAdminError, has_warned: &mut bool) {
     // That one is expected after a restart of the gateway.
-    if error.reason() != "assignments-unknown" && !std::mem::replace(has_warned, true) {
+    if error.reason() != ReasonCode::AssignmentsUnknown && !std::mem::replace(has_warned, true) {
         tracing::warn!(%error, "cannot send the ingress configuration to the gateway, retrying");
     }
 }

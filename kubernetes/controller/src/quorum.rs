@@ -2,7 +2,8 @@
 //! waits for that, so it never takes down two voters at once.
 
 use crate::admin::GatewayAdminApi;
-use causeway_api::GatewayDetail;
+use causeway_api::{GatewayDetail, RegistryMembership};
+use causeway_model::GatewayRole;
 use causeway_runtime::ReadyGuard;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -21,6 +22,9 @@ pub(crate) async fn wait(admin: GatewayAdminApi, ready: ReadyGuard) {
         if admin
             .get::<Vec<GatewayDetail>>("/v1/gateways")
             .await
+            .inspect_err(|error| {
+                tracing::debug!(%error, "cannot list the gateways yet");
+            })
             .is_ok_and(|gateways| has_all_voters(&gateways) || votes_in_majority(&gateways))
         {
             break;
@@ -31,7 +35,7 @@ pub(crate) async fn wait(admin: GatewayAdminApi, ready: ReadyGuard) {
 }
 
 fn votes(gateway: &GatewayDetail) -> bool {
-    gateway.registry == "leader" || gateway.registry == "voter"
+    gateway.registry.is_any_of(&[RegistryMembership::Leader, RegistryMembership::Voter])
 }
 
 fn is_alive(gateway: &GatewayDetail) -> bool {
@@ -50,8 +54,10 @@ fn votes_in_majority(gateways: &[GatewayDetail]) -> bool {
 
 /// Whether all voters are alive and their number has reached its target.
 pub(crate) fn has_all_voters(gateways: &[GatewayDetail]) -> bool {
-    let living =
-        gateways.iter().filter(|gateway| gateway.role == "gateway" && is_alive(gateway)).count();
+    let living = gateways
+        .iter()
+        .filter(|gateway| gateway.role.parse() == Ok(GatewayRole::Gateway) && is_alive(gateway))
+        .count();
     let wanted = match living {
         0..=2 => 1,
         3 | 4 => 3,
@@ -84,7 +90,7 @@ mod tests {
     fn a_pod_is_ready_once_no_voter_is_missing() {
         let of = |all: &[(&str, Option<bool>)]| {
             let one = |(registry, alive): &(&str, Option<bool>)| GatewayDetail {
-                registry: (*registry).to_owned(),
+                registry: (*registry).into(),
                 ..gateway("1", "gw", *alive, 0)
             };
             has_all_voters(&all.iter().map(one).collect::<Vec<_>>())

@@ -35,6 +35,8 @@ use crate::list_tracker::{CacheChange, ListTracker};
 use crate::object_key::ObjectKey;
 use crate::pods::DeclaredSnapshot;
 use crate::reconcile::{LeaderContext, ReconcileError};
+use causeway_model::{Backoff, ReasonCode};
+use causeway_runtime::{InSpan, log_span};
 use conditions::{ObjectOutcome, concerns_mesh, status};
 use futures_util::StreamExt;
 use futures_util::stream::select_all;
@@ -63,8 +65,8 @@ use translate::{DocumentId, ObjectRejection};
 const DEBOUNCE: Duration = Duration::from_millis(50);
 /// Interval between checks for due objects.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Initial and maximum retry delay. It doubles with each failure.
-const RETRY_BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
+/// The delays before an object that failed is applied again.
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(10));
 /// Interval at which objects are reapplied, to undo outside changes. Resyncs are staggered in
 /// shards, because new changes have to wait for them.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(60);
@@ -95,9 +97,8 @@ impl TrackedObject {
             let later = RESYNC_INTERVAL / RESYNC_SHARDS * self.shard();
             (self.due, self.attempts) = (Instant::now() + RESYNC_INTERVAL + later, 0);
         } else {
-            let pause = RETRY_BACKOFF.0 * 2_u32.saturating_pow(self.attempts);
-            self.due = Instant::now() + pause.min(RETRY_BACKOFF.1);
-            self.attempts = (self.attempts + 1).min(8);
+            self.due = Instant::now() + RETRY_BACKOFF.delay_after(self.attempts);
+            self.attempts = self.attempts.saturating_add(1);
         }
     }
 
@@ -213,7 +214,7 @@ pub(crate) async fn run(leader: &LeaderContext, mut conflicting: watch::Receiver
                             with_causes(&error)
                         );
                     }
-                    Err(_) => {}
+                    Err(error) => tracing::debug!(cause = with_causes(&error), "still failing"),
                 }
                 next = Instant::now() + CHECK_INTERVAL;
             }
@@ -266,9 +267,22 @@ impl ResourceReconciler {
                     stored.object = object;
                     return;
                 }
+                tracing::debug!(
+                    kind = SOURCES[source].kind,
+                    object = id.1.service_name(),
+                    generation = object.metadata.generation,
+                    "an object changed"
+                );
                 self.objects.insert(id, TrackedObject::new(object));
             }
-            Some(CacheChange::Remove(key)) => drop(self.objects.remove(&(source, key))),
+            Some(CacheChange::Remove(key)) => {
+                tracing::debug!(
+                    kind = SOURCES[source].kind,
+                    object = key.service_name(),
+                    "an object was deleted"
+                );
+                self.objects.remove(&(source, key));
+            }
             Some(CacheChange::Retain(keys)) => {
                 self.objects.retain(|(kind, key), _| *kind != source || keys.contains(key));
                 self.complete.insert(source);
@@ -356,7 +370,9 @@ impl ResourceReconciler {
             if let Some(TrackedObject { route: Some(route), .. }) = self.objects.get(&id) {
                 outcome.unresolved = route.unresolved.clone();
             }
-            let updated = self.update_status(&id, &outcome).await;
+            let span =
+                || log_span!("object", kind = SOURCES[id.0].kind, object = id.1.service_name());
+            let updated = self.update_status(&id, &outcome).in_span(span).await;
             if let Some(stored) = self.objects.get_mut(&id) {
                 stored.reschedule(matches!(updated, Ok(true)) && outcome.is_settled());
             }
@@ -465,6 +481,11 @@ impl ResourceReconciler {
         if let Some(message) = backend.or(unresolved.parents.values().next()) {
             self.events.warn(object.object_ref(&resource), "UnresolvedReference", message);
         }
+        tracing::debug!(
+            is_rejected = outcome.rejection.is_some(),
+            is_settled = outcome.is_settled(),
+            "writing the status"
+        );
         let version = object.resource_version();
         let patch =
             Patch::Merge(json!({ "metadata": { "resourceVersion": version }, "status": status }));
@@ -501,15 +522,18 @@ impl ResourceReconciler {
                         "deleted from the registry: its Kubernetes object is gone"
                     )
                 }
-                Err(GatewayAdminError::Refused { reason, .. }) if reason == "resource-unknown" => {}
+                Err(GatewayAdminError::Refused { reason, .. })
+                    if reason == ReasonCode::ResourceUnknown => {}
                 // The service is deleted after its export.
-                Err(GatewayAdminError::Refused { reason, .. }) if reason == "service-exported" => {
+                Err(GatewayAdminError::Refused { reason, .. })
+                    if reason == ReasonCode::ServiceExported =>
+                {
                     kept.insert(id);
                 }
                 // A link that the federation made outlives an object that configured it.
-                Err(error) if error.reason() == "link-federated" => {}
+                Err(error) if error.reason() == ReasonCode::LinkFederated => {}
                 // This is retried until there is another admitter, and must not block the rest.
-                Err(error) if error.reason() == "last-admitter" => {
+                Err(error) if error.reason() == ReasonCode::LastAdmitter => {
                     kept.insert(id);
                     refusal = Some(error);
                 }

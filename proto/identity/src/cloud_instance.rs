@@ -6,6 +6,7 @@
 use crate::cert::CertInfo;
 use crate::{MAX_CHAIN_LEN, timestamp, tls};
 use aws_lc_rs::signature::{RSA_PKCS1_1024_8192_SHA256_FOR_LEGACY_USE_ONLY, UnparsedPublicKey};
+use causeway_model::ReasonCode;
 use rustls::SignatureScheme;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
@@ -51,15 +52,15 @@ pub enum InstanceError {
 
 impl InstanceError {
     /// A stable reason code for logs and metrics.
-    pub fn reason(&self) -> &'static str {
+    pub fn reason(&self) -> ReasonCode {
         match self {
-            Self::Malformed(_) => "bad-evidence",
-            Self::Expired(_) => "expired",
-            Self::NotYetValid(_) => "not-yet-valid",
-            Self::UnknownIssuer => "other-issuer",
-            Self::Chain(_) => "bad-chain",
-            Self::BadSignature => "bad-signature",
-            Self::Key(_) => "bad-key",
+            Self::Malformed(_) => ReasonCode::BadEvidence,
+            Self::Expired(_) => ReasonCode::Expired,
+            Self::NotYetValid(_) => ReasonCode::NotYetValid,
+            Self::UnknownIssuer => ReasonCode::OtherIssuer,
+            Self::Chain(_) => ReasonCode::BadChain,
+            Self::BadSignature => ReasonCode::BadSignature,
+            Self::Key(_) => ReasonCode::BadKey,
         }
     }
 }
@@ -197,7 +198,7 @@ mod tests {
         fn noise_is_refused_without_panic(der in proptest::collection::vec(any::<u8>(), 0..300)) {
             let chain = crate::certificate_pem(&der);
             let error = verify_instance(&chain, &[], b"", &der, SystemTime::now()).unwrap_err();
-            prop_assert_eq!(error.reason(), "bad-evidence");
+            prop_assert_eq!(error.reason().as_str(), "bad-evidence");
             prop_assert!(!is_signed_by(&[der.clone().into()], &der, &der));
         }
     }
@@ -207,7 +208,10 @@ mod tests {
         let secret = "-----BEGIN PRIVATE KEY-----\nc2VjcmV0\n-----END PRIVATE KEY-----";
         for pem in ["", secret] {
             let error = sign_as_instance(pem, b"message").unwrap_err();
-            assert!(error.reason() == "bad-key" && !error.to_string().contains("c2Vj"), "{error}");
+            assert!(
+                error.reason().as_str() == "bad-key" && !error.to_string().contains("c2Vj"),
+                "{error}"
+            );
         }
     }
 }

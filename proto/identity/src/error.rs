@@ -1,6 +1,6 @@
 //! Errors in local keys, certificates, bundles and sealed secrets.
 
-use causeway_model::{SpiffeId, TrustDomain};
+use causeway_model::{ReasonCode, SpiffeId, TrustDomain};
 use rustls_pki_types::pem;
 
 /// An error in local identity material. For errors in a *peer's* certificate, see
@@ -120,23 +120,23 @@ pub enum IdentityError {
 
 impl IdentityError {
     /// A stable reason code for logs and metrics.
-    pub fn reason(&self) -> &'static str {
+    pub fn reason(&self) -> ReasonCode {
         match self {
-            Self::Certificate { .. } => "bad-certificate",
-            Self::Bundle { .. } => "bad-bundle",
-            Self::Key { .. } => "bad-key",
-            Self::CaKey { .. } => "bad-ca-key",
-            Self::CaChain { .. } => "bad-ca-chain",
-            Self::KeyMismatch { .. } => "key-mismatch",
-            Self::Request { .. } => "bad-certificate-request",
-            Self::ForeignId { .. } => "foreign-id",
-            Self::WebName { .. } => "bad-web-name",
-            Self::Lifetime { .. } => "bad-lifetime",
-            Self::Pem { .. } => "bad-stored-svid",
-            Self::SealKey { .. } => "bad-seal-key",
-            Self::Unseal => "unseal-failed",
-            Self::Crypto { .. } => "crypto-failed",
-            Self::Tls(_) => "tls-config",
+            Self::Certificate { .. } => ReasonCode::BadCertificate,
+            Self::Bundle { .. } => ReasonCode::BadBundle,
+            Self::Key { .. } => ReasonCode::BadKey,
+            Self::CaKey { .. } => ReasonCode::BadCaKey,
+            Self::CaChain { .. } => ReasonCode::BadCaChain,
+            Self::KeyMismatch { .. } => ReasonCode::KeyMismatch,
+            Self::Request { .. } => ReasonCode::BadCertificateRequest,
+            Self::ForeignId { .. } => ReasonCode::ForeignId,
+            Self::WebName { .. } => ReasonCode::BadWebName,
+            Self::Lifetime { .. } => ReasonCode::BadLifetime,
+            Self::Pem { .. } => ReasonCode::BadStoredSvid,
+            Self::SealKey { .. } => ReasonCode::BadSealKey,
+            Self::Unseal => ReasonCode::UnsealFailed,
+            Self::Crypto { .. } => ReasonCode::CryptoFailed,
+            Self::Tls(_) => ReasonCode::TlsConfig,
         }
     }
 }

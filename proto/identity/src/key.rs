@@ -125,6 +125,6 @@ mod tests {
             EcdsaKeyPair::generate(&aws_lc_rs::signature::ECDSA_P384_SHA384_ASN1_SIGNING).unwrap();
         let error = KeyPair::from_pkcs8(p384.to_pkcs8v1().unwrap().as_ref()).unwrap_err();
         assert!(error.to_string().contains("P-256"), "{error}");
-        assert_eq!(KeyPair::from_pkcs8(b"").unwrap_err().reason(), "bad-key");
+        assert_eq!(KeyPair::from_pkcs8(b"").unwrap_err().reason().as_str(), "bad-key");
     }
 }

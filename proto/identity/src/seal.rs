@@ -142,7 +142,7 @@ mod tests {
         assert_eq!(key.open(&sealed, b"ca").unwrap().as_slice(), b"secret");
         assert_ne!(sealed, key.seal(b"secret", b"ca").unwrap(), "nonces must differ");
         let wrong = SealKey::generate().unwrap().open(&sealed, b"ca").unwrap_err();
-        assert_eq!(wrong.reason(), "unseal-failed");
+        assert_eq!(wrong.reason().as_str(), "unseal-failed");
         assert!(wrong.to_string().contains("seal key"), "{wrong}");
         assert!(key.open(&sealed, b"other").is_err());
         let empty = Sealed { nonce: [0; 12], ciphertext: Vec::new() };

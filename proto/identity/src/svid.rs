@@ -165,7 +165,7 @@ mod tests {
     fn only_an_svid_with_its_key_is_accepted() {
         let (ca, chain, key, _) = issue();
         let other = KeyPair::generate().unwrap();
-        assert_eq!(Svid::new(chain.clone(), other).unwrap_err().reason(), "key-mismatch");
+        assert_eq!(Svid::new(chain.clone(), other).unwrap_err().reason().as_str(), "key-mismatch");
         assert!(Svid::new(vec![], key.clone()).unwrap_err().to_string().contains("no certificate"));
         let long = vec![chain[0].clone(); MAX_CHAIN_LEN + 1];
         assert!(Svid::new(long, key.clone()).unwrap_err().to_string().contains("the limit is"));

@@ -1,5 +1,6 @@
 //! Why a connection was closed, as a stable reason code and as text for operators.
 
+use causeway_model::ReasonCode;
 use causeway_wire::CloseCode;
 use quinn::{ConnectionError, TransportErrorCode};
 use rustls::AlertDescription;
@@ -32,35 +33,37 @@ pub enum TlsRefusalCause {
 }
 
 /// The stable reason code for a closed connection. Uses the application close code if there is one.
-pub fn close_reason(error: &ConnectionError) -> &'static str {
+pub fn close_reason(error: &ConnectionError) -> ReasonCode {
     match error {
         ConnectionError::ApplicationClosed(close) => {
             CloseCode::from_code(close.error_code.into_inner())
-                .map_or("closed-by-peer", CloseCode::reason)
+                .map_or(ReasonCode::ClosedByPeer, CloseCode::reason)
         }
         ConnectionError::ConnectionClosed(close) => transport_reason(close.error_code),
         ConnectionError::TransportError(error) => transport_reason(error.code),
-        ConnectionError::VersionMismatch => "version-mismatch",
-        ConnectionError::Reset => "reset",
-        ConnectionError::TimedOut => "timed-out",
-        ConnectionError::LocallyClosed => "locally-closed",
-        ConnectionError::CidsExhausted => "cids-exhausted",
+        ConnectionError::VersionMismatch => ReasonCode::VersionMismatch,
+        ConnectionError::Reset => ReasonCode::Reset,
+        ConnectionError::TimedOut => ReasonCode::TimedOut,
+        ConnectionError::LocallyClosed => ReasonCode::LocallyClosed,
+        ConnectionError::CidsExhausted => ReasonCode::CidsExhausted,
     }
 }
 
-fn transport_reason(code: TransportErrorCode) -> &'static str {
+fn transport_reason(code: TransportErrorCode) -> ReasonCode {
     match code {
-        code if alert(code).is_some() => "tls-failed",
-        TransportErrorCode::CONNECTION_REFUSED => "connection-refused",
-        TransportErrorCode::NO_ERROR | TransportErrorCode::APPLICATION_ERROR => "closed-by-peer",
-        _ => "quic-error",
+        code if alert(code).is_some() => ReasonCode::TlsFailed,
+        TransportErrorCode::CONNECTION_REFUSED => ReasonCode::ConnectionRefused,
+        TransportErrorCode::NO_ERROR | TransportErrorCode::APPLICATION_ERROR => {
+            ReasonCode::ClosedByPeer
+        }
+        _ => ReasonCode::QuicError,
     }
 }
 
 /// Whether the peer closed the connection because our certificate is revoked, by close code or by
 /// TLS alert. A client receives that alert only after its own handshake has completed.
 pub fn is_revoked_close(error: &ConnectionError) -> bool {
-    close_reason(error) == CloseCode::Revoked.reason()
+    close_reason(error) == ReasonCode::Revoked
         || tls_refusal(error) == Some(TlsRefusal::ByPeer(TlsRefusalCause::Revoked))
 }
 
@@ -87,21 +90,27 @@ pub fn tls_refusal(error: &ConnectionError) -> Option<TlsRefusal> {
 /// Decodes a TLS alert. Most causes share one alert, so every release starts the reason phrase with
 /// the code of `VerifyError::reason`.
 fn refusal_cause(code: TransportErrorCode, phrase: &str) -> Option<TlsRefusalCause> {
-    let reason = strip_rustls_wrapper(phrase).split_once(": ").map(|(reason, _)| reason);
+    let reason = strip_rustls_wrapper(phrase)
+        .split_once(": ")
+        .and_then(|(reason, _)| ReasonCode::from_text(reason));
     Some(match (AlertDescription::from(alert_number(code)?), reason) {
         (AlertDescription::CertificateExpired, _) => TlsRefusalCause::CertificateTime,
-        (_, Some("unknown-trust-domain")) => TlsRefusalCause::UnknownTrustDomain,
-        (_, Some("bad-signature")) => TlsRefusalCause::BadSignature,
-        (_, Some("revoked")) => TlsRefusalCause::Revoked,
+        (_, Some(ReasonCode::UnknownTrustDomain)) => TlsRefusalCause::UnknownTrustDomain,
+        (_, Some(ReasonCode::BadSignature)) => TlsRefusalCause::BadSignature,
+        (_, Some(ReasonCode::Revoked)) => TlsRefusalCause::Revoked,
         _ => TlsRefusalCause::Other,
     })
 }
 
 /// Whether a sidecar closed a connection before it read any of its streams.
 pub fn is_admission_refusal(error: &ConnectionError) -> bool {
-    let codes = [CloseCode::Overloaded, CloseCode::NotAWorkload, CloseCode::HelloTimeout];
-    let reason = close_reason(error);
-    reason == "tls-failed" || codes.iter().any(|code| code.reason() == reason)
+    matches!(
+        close_reason(error),
+        ReasonCode::TlsFailed
+            | ReasonCode::Overloaded
+            | ReasonCode::NotAWorkload
+            | ReasonCode::HelloTimeout
+    )
 }
 
 /// Describes for an operator which side closed a connection and why.
@@ -113,7 +122,7 @@ pub fn close_reason_text(error: &ConnectionError) -> String {
                 None => format!("code {code}"),
                 // without a message from the peer, explain the code
                 Some(code) if close.reason.is_empty() => code.meaning().to_owned(),
-                Some(code) => code.reason().to_owned(),
+                Some(code) => code.reason().to_string(),
             };
             format!("the peer closed the connection: {reason}{}", reason_suffix(&close.reason))
         }
@@ -250,7 +259,10 @@ mod tests {
                 "the peer did not answer in time: it is down or unreachable",
             ),
         ] {
-            assert_eq!((close_reason(&error), close_reason_text(&error).as_str()), (reason, text));
+            assert_eq!(
+                (close_reason(&error).as_str(), close_reason_text(&error).as_str()),
+                (reason, text)
+            );
         }
         assert!(close_reason_text(&application(1, &[b'x'; 5000])).len() < 400);
     }

@@ -2,6 +2,7 @@
 
 use crate::close_reason::{close_reason, close_reason_text};
 use causeway_identity::VerifyError;
+use causeway_model::ReasonCode;
 use causeway_wire::{CloseCode, CodecError};
 use std::io;
 
@@ -28,16 +29,35 @@ pub enum ConnectError {
 
 impl ConnectError {
     /// The stable reason code for logs and metrics.
-    pub fn reason(&self) -> &'static str {
+    pub fn reason(&self) -> ReasonCode {
         match self {
-            Self::Tls => "tls-config",
-            Self::Endpoint(_) => "endpoint-io",
-            Self::NotAttached => "not-attached",
-            Self::Export => "tls-export",
-            Self::Connect(quinn::ConnectError::EndpointStopping) => "going-away",
-            Self::Connect(_) => "connect-refused",
+            Self::Tls => ReasonCode::TlsConfig,
+            Self::Endpoint(_) => ReasonCode::EndpointIo,
+            Self::NotAttached => ReasonCode::NotAttached,
+            Self::Export => ReasonCode::TlsExport,
+            Self::Connect(quinn::ConnectError::EndpointStopping) => ReasonCode::GoingAway,
+            Self::Connect(_) => ReasonCode::ConnectRefused,
         }
     }
+}
+
+/// Why a connection for large packets could not be set up.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum LargePacketError {
+    #[error("cannot configure TLS: {0}")]
+    Tls(#[from] causeway_identity::IdentityError),
+    #[error(transparent)]
+    Connect(#[from] ConnectError),
+    #[error("the handshake failed: {}", close_reason_text(.0))]
+    Handshake(#[from] quinn::ConnectionError),
+    #[error(transparent)]
+    Peer(#[from] PeerError),
+    #[error("the peer did not send its {0}")]
+    Missing(&'static str),
+    #[error("the other end is not the peer of the main connection")]
+    WrongPeer,
+    #[error("the setup did not finish within {0:?}")]
+    Timeout(std::time::Duration),
 }
 
 /// Why a peer's identity is unavailable.
@@ -81,15 +101,15 @@ fn code_text(code: u64) -> String {
 
 impl FrameError {
     /// The stable reason code for logs and metrics. Uses the peer's close code if there is one.
-    pub fn reason(&self) -> &'static str {
+    pub fn reason(&self) -> ReasonCode {
         match self {
             Self::Codec(error) => error.reason(),
-            Self::Truncated => "truncated",
+            Self::Truncated => ReasonCode::Truncated,
             Self::Refused(code) => {
-                CloseCode::from_code(*code).map_or("stream-refused", CloseCode::reason)
+                CloseCode::from_code(*code).map_or(ReasonCode::StreamRefused, CloseCode::reason)
             }
             Self::Connection(error) => close_reason(error),
-            Self::Closed | Self::EarlyDataRejected => "stream-closed",
+            Self::Closed | Self::EarlyDataRejected => ReasonCode::StreamClosed,
         }
     }
 }

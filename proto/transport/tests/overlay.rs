@@ -55,7 +55,7 @@ async fn two_sidecars_authenticate_each_other_through_gateways() {
     let (client, _server) = tokio::join!(connecting, accepted);
     close(&client.unwrap(), CloseCode::Done, "");
     close(&pair.client, CloseCode::GoingAway, "stopping");
-    assert_eq!(close_reason(&pair.server.closed().await), "going-away");
+    assert_eq!(close_reason(&pair.server.closed().await).as_str(), "going-away");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

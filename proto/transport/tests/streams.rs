@@ -54,7 +54,7 @@ async fn messages_arrive_whole_and_unknown_ones_are_skipped() {
     assert_eq!(reader.skipped(), 1);
     // An oversized message fails before anything is written.
     let error = writer.send(&Note(vec![7; 2 << 20])).await.unwrap_err();
-    assert_eq!(error.reason(), "too-large");
+    assert_eq!(error.reason().as_str(), "too-large");
     // A read that is canceled halfway through a message loses no data.
     let bytes = Note(vec![8; 100]).to_frame().unwrap();
     writer.get_mut().write_all(&bytes[..50]).await.unwrap();
@@ -63,7 +63,7 @@ async fn messages_arrive_whole_and_unknown_ones_are_skipped() {
     assert_eq!(reader.next::<Note>().await.unwrap(), Some(Note(vec![8; 100])));
     writer.finish().unwrap();
     assert_eq!(reader.next::<Note>().await.unwrap(), None);
-    assert_eq!(writer.finish().unwrap_err().reason(), "stream-closed");
+    assert_eq!(writer.finish().unwrap_err().reason().as_str(), "stream-closed");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -94,21 +94,21 @@ async fn a_broken_stream_reports_its_cause() {
     let (mut send, receive) = streams(&pair).await;
     send.write_all(&[0xff; 8]).await.unwrap();
     let error = FrameReader::new(receive).next::<Note>().await.unwrap_err();
-    assert_eq!(error.reason(), "frame-length");
+    assert_eq!(error.reason().as_str(), "frame-length");
 
     let (mut send, receive) = streams(&pair).await;
     send.reset(CloseCode::Denied.code().into()).unwrap();
     let mut reader = FrameReader::new(receive);
     let error = reader.next::<Note>().await.unwrap_err();
     assert_eq!(
-        (error.reason(), error.to_string().as_str()),
+        (error.reason().as_str(), error.to_string().as_str()),
         ("denied", "the peer aborted the stream: the service's access policies deny it")
     );
 
     let (_send, receive) = streams(&pair).await;
     pair.client.close(CloseCode::Superseded.code().into(), b"");
     let error = FrameReader::new(receive).next::<Note>().await.unwrap_err();
-    assert_eq!(error.reason(), "superseded");
+    assert_eq!(error.reason().as_str(), "superseded");
 }
 
 #[tokio::test]

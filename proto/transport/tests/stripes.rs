@@ -185,6 +185,9 @@ async fn a_flood_of_announcements_or_garbage_closes_the_connection() {
         let path = LongPath::new(256 << 20, true).await;
         let mut control = path.client.connection().open_uni().await.unwrap();
         let _may_be_closed = control.write_chunk(Bytes::from(bytes)).await;
-        assert_eq!(close_reason(&path.client.connection().closed().await), "protocol-violation");
+        assert_eq!(
+            close_reason(&path.client.connection().closed().await).as_str(),
+            "protocol-violation"
+        );
     }
 }

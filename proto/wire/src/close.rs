@@ -1,7 +1,9 @@
 //! Application error codes for closing connections and streams (RFC 9000 section 20.2).
 
+use causeway_model::ReasonCode;
+
 macro_rules! codes {
-    ($($(#[$doc:meta])* $name:ident = $value:literal, $reason:literal, $meaning:literal;)*) => {
+    ($($(#[$doc:meta])* $name:ident = $value:literal, $meaning:literal;)*) => {
         /// Why a connection was closed, or a stream refused, reset or stopped.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
         pub enum CloseCode {
@@ -18,8 +20,8 @@ macro_rules! codes {
             }
 
             /// A stable reason code for logs, metrics and HTTP responses.
-            pub const fn reason(self) -> &'static str {
-                match self { $(Self::$name => $reason),* }
+            pub const fn reason(self) -> ReasonCode {
+                match self { $(Self::$name => ReasonCode::$name),* }
             }
 
             /// A human-readable explanation, in which "it" is the side that sent the code.
@@ -40,7 +42,7 @@ macro_rules! codes {
             }
 
             /// Looks up a code by its reason.
-            pub fn from_reason(reason: &str) -> Option<Self> {
+            pub fn from_reason(reason: ReasonCode) -> Option<Self> {
                 Self::ALL.iter().copied().find(|known| known.reason() == reason)
             }
         }
@@ -49,81 +51,81 @@ macro_rules! codes {
 
 codes! {
     /// Normal completion.
-    Done = 0, "done",
+    Done = 0,
         "it has finished";
     /// The process is shutting down.
-    GoingAway = 1, "going-away",
+    GoingAway = 1,
         "it is shutting down";
     /// The peer violated the protocol.
-    ProtocolViolation = 2, "protocol-violation",
+    ProtocolViolation = 2,
         "it received a message that violates the protocol; the two releases may be incompatible";
     /// The certificate's role may not use this protocol.
-    WrongRole = 3, "wrong-role",
+    WrongRole = 3,
         "the certificate's role is not allowed to do this";
     /// The certificate has an unexpected identity.
-    WrongIdentity = 4, "wrong-identity",
+    WrongIdentity = 4,
         "the certificate has an unexpected identity";
     /// The trust domain does not belong to a linked cluster.
-    NotLinked = 5, "not-linked",
+    NotLinked = 5,
         "the trust domain does not belong to a linked cluster";
     /// The token is unknown, used, expired, revoked or for another purpose.
-    TokenRefused = 6, "token-refused",
+    TokenRefused = 6,
         "the token is unknown, used, expired, revoked or for another purpose";
     /// The link was removed.
-    LinkRemoved = 7, "link-removed",
+    LinkRemoved = 7,
         "the link between the clusters was removed";
     /// The instance at the other end is gone.
-    InstanceGone = 8, "instance-gone",
+    InstanceGone = 8,
         "the workload has stopped";
     /// The hello did not arrive in time.
-    HelloTimeout = 9, "hello-timeout",
+    HelloTimeout = 9,
         "the first message did not arrive in time";
     /// A newer connection from the same peer replaced this one.
-    Superseded = 10, "superseded",
+    Superseded = 10,
         "a newer connection replaced this one";
     /// A limit on connections, streams or memory was reached.
-    Overloaded = 11, "overloaded",
+    Overloaded = 11,
         "it reached a limit on connections, streams or memory";
     /// An internal error.
-    Internal = 12, "internal",
+    Internal = 12,
         "it had an internal error, see its log";
     /// The peer's certificate was revoked.
-    Revoked = 13, "revoked",
+    Revoked = 13,
         "the certificate was revoked";
 
     /// The TCP connection behind the stream was reset by the application or its peer.
-    TcpReset = 32, "tcp-reset",
+    TcpReset = 32,
         "the TCP connection was reset";
     /// The workload does not serve this service.
-    ServiceUnknown = 33, "service-unknown",
+    ServiceUnknown = 33,
         "the workload does not serve this service";
     /// The service does not have this port.
-    PortUnknown = 34, "port-unknown",
+    PortUnknown = 34,
         "the workload does not serve this port of the service";
     /// The service is not exported to the caller's cluster.
-    NotExported = 35, "not-exported",
+    NotExported = 35,
         "the service is not exported to the cluster of the caller";
     /// The application behind the sidecar refused the connection.
-    UpstreamRefused = 36, "upstream-refused",
+    UpstreamRefused = 36,
         "nothing is listening on the endpoint's application port: start the application, or \
          correct its address in --serve";
     /// The application behind the sidecar did not accept the connection in time.
-    UpstreamTimeout = 37, "upstream-timeout",
+    UpstreamTimeout = 37,
         "the endpoint's application did not accept the connection in time";
     /// The application behind the sidecar could not be reached for another reason.
-    UpstreamUnreachable = 38, "upstream-unreachable",
+    UpstreamUnreachable = 38,
         "the endpoint's application is unreachable, see its sidecar's log for the cause";
     /// An access policy denies the caller.
-    Denied = 39, "denied",
+    Denied = 39,
         "the service's access policies deny it";
     /// The workload accepts no new streams.
-    Draining = 40, "draining",
+    Draining = 40,
         "it is draining and accepts no new streams";
     /// The caller is not a workload, so it may not open streams.
-    NotAWorkload = 41, "not-a-workload",
+    NotAWorkload = 41,
         "the caller does not have a workload identity";
     /// The caller's deadline has passed.
-    DeadlineExceeded = 42, "deadline-exceeded",
+    DeadlineExceeded = 42,
         "the caller's deadline passed";
 }
 
@@ -135,7 +137,7 @@ mod tests {
     #[test]
     fn codes_and_reasons_are_unique_and_round_trip() {
         let numbers: BTreeSet<u32> = CloseCode::ALL.iter().map(|c| c.code()).collect();
-        let reasons: BTreeSet<&str> = CloseCode::ALL.iter().map(|c| c.reason()).collect();
+        let reasons: BTreeSet<ReasonCode> = CloseCode::ALL.iter().map(|c| c.reason()).collect();
         assert_eq!((numbers.len(), reasons.len()), (CloseCode::ALL.len(), CloseCode::ALL.len()));
         for &code in CloseCode::ALL {
             assert_eq!(CloseCode::from_code(code.code().into()), Some(code));

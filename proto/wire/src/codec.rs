@@ -12,7 +12,7 @@
 
 use bincode::error::DecodeError;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use causeway_model::{BoundedVec, format};
+use causeway_model::{BoundedVec, ReasonCode, format};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 use std::fmt::Display;
@@ -62,11 +62,11 @@ pub enum CodecError {
 
 impl CodecError {
     /// A stable reason code for logs and metrics.
-    pub fn reason(&self) -> &'static str {
+    pub fn reason(&self) -> ReasonCode {
         match self {
-            Self::Length(_) => "frame-length",
-            Self::Malformed { .. } | Self::TrailingBytes { .. } => "malformed",
-            Self::TooLarge { .. } => "too-large",
+            Self::Length(_) => ReasonCode::FrameLength,
+            Self::Malformed { .. } | Self::TrailingBytes { .. } => ReasonCode::Malformed,
+            Self::TooLarge { .. } => ReasonCode::TooLarge,
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Checks whether a cluster can accept a link token, before any connection is made.
 
 use crate::join_token::LinkToken;
-use causeway_model::ClusterName;
+use causeway_model::{ClusterName, ReasonCode};
 
 /// Why a cluster cannot accept a link token. The messages are for operators.
 #[derive(Debug, thiserror::Error)]
@@ -53,11 +53,11 @@ pub enum InviteError {
 
 impl InviteError {
     /// Stable reason code for logs, metrics and responses.
-    pub fn reason(&self) -> &'static str {
+    pub fn reason(&self) -> ReasonCode {
         match self {
-            Self::Expired { .. } => "invite-expired",
-            Self::WrongCluster { .. } => "invite-for-another",
-            Self::OwnToken { .. } => "link-own-token",
+            Self::Expired { .. } => ReasonCode::InviteExpired,
+            Self::WrongCluster { .. } => ReasonCode::InviteForAnother,
+            Self::OwnToken { .. } => ReasonCode::LinkOwnToken,
         }
     }
 }

@@ -10,7 +10,7 @@ use crate::codec::{self, CodecError};
 use crate::mac::{mac_tag, verify_tag};
 use causeway_model::federation::StatementId;
 use causeway_model::{
-    ClusterId, ClusterName, GatewayRole, HostPort, Label, ServiceName, TrustDomain,
+    ClusterId, ClusterName, GatewayRole, HostPort, Label, ReasonCode, ServiceName, TrustDomain,
 };
 use data_encoding::BASE64URL_NOPAD;
 use serde::de::DeserializeOwned;
@@ -164,11 +164,11 @@ pub enum TokenError {
 
 impl TokenError {
     /// A stable reason code for logs and metrics.
-    pub fn reason(&self) -> &'static str {
+    pub fn reason(&self) -> ReasonCode {
         match self {
-            Self::Kind { .. } => "token-kind",
-            Self::Damaged(_) => "token-damaged",
-            Self::Content(..) => "token-content",
+            Self::Kind { .. } => ReasonCode::TokenKind,
+            Self::Damaged(_) => ReasonCode::TokenDamaged,
+            Self::Content(..) => ReasonCode::TokenContent,
         }
     }
 }

@@ -3,6 +3,7 @@
 //! A sidecar sends each [`TrafficReport`] to one gateway, which passes it on to its siblings.
 
 pub mod details;
+mod failure_reason;
 mod latency;
 pub mod links;
 pub mod outside;
@@ -10,12 +11,13 @@ mod party;
 pub mod siblings;
 mod tap;
 
+pub use failure_reason::{FailureReason, is_response_timeout};
 pub use latency::LatencyHistogram;
-pub use party::{CANCELLED, NO_RESPONSE, ResponsibleParty, is_response_timeout};
+pub use party::ResponsibleParty;
 pub use tap::{MAX_TAP_EVENTS, MAX_TAPS, TAP_LEASE, TapEvent, TapFilter, Taps};
 
 use crate::codec::at_most;
-use causeway_model::{ClusterId, ServiceName, SpiffeId, WorkloadId};
+use causeway_model::{ClusterId, MaybeKnown, ReasonCode, ServiceName, SpiffeId, WorkloadId};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -240,7 +242,7 @@ pub struct PeerPathStatus {
 pub struct SidecarProblem {
     /// `dns-loop`, `small-socket-buffers`, `wrong-local-port`, `mtu-too-small` or
     /// `certificate-expired`. Gateways also show reasons that they do not know.
-    pub reason: String,
+    pub reason: MaybeKnown<ReasonCode>,
     /// The service that it concerns, if only one.
     pub service: Option<ServiceName>,
     /// What was observed, with values.

@@ -2,8 +2,9 @@
 
 use crate::cid::Cid;
 use causeway_model::{
-    ClusterFacts, Epoch, EvacuatedShares, Health, Locality, PortSet, Revision, Revocation,
-    RouteName, ServiceHandle, ServiceName, Since, SpiffeId, TrustDomain, WorkloadId,
+    ClusterFacts, Epoch, EvacuatedShares, Health, Locality, MaybeKnown, PortSet, ReasonCode,
+    Revision, Revocation, RouteName, ServiceHandle, ServiceName, Since, SpiffeId, TrustDomain,
+    WorkloadId,
 };
 use serde::{Deserialize, Serialize};
 use std::sync::OnceLock;
@@ -182,7 +183,7 @@ pub struct Refusal {
     /// The ID of the refused request, or 0 if there is none.
     pub request: u32,
     /// A stable reason code.
-    pub reason: String,
+    pub reason: MaybeKnown<ReasonCode>,
     /// A message for the operator: what failed, why, and how to fix it.
     pub message: String,
 }

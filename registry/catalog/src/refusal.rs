@@ -3,9 +3,9 @@
 use crate::limits::{MAX_VIPS, truncate};
 use crate::{CatalogLimit, InviteId, TokenId};
 use causeway_model::{
-    ClusterId, ClusterName, Epoch, GatewayRole, Label, NodeId, PolicyName, PortSet, Revision,
-    Revocation, RevokedSubject, RouteName, ServiceHandle, ServiceName, SpiffeId, TrustDomain,
-    VipName,
+    ClusterId, ClusterName, Epoch, GatewayRole, Label, NodeId, PolicyName, PortSet, ReasonCode,
+    Revision, Revocation, RevokedSubject, RouteName, ServiceHandle, ServiceName, SpiffeId,
+    TrustDomain, VipName,
 };
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +13,7 @@ macro_rules! refusals {
     ($(
         $(#[$doc:meta])*
         $text:literal $(, $arg:expr)? =>
-        $code:literal $variant:ident $({ $($(#[$fdoc:meta])* $field:ident: $type:ty,)* })?
+        $code:expr, $variant:ident $({ $($(#[$fdoc:meta])* $field:ident: $type:ty,)* })?
     )*) => {
         /// Why a command was refused. The messages are for operators; [`CommandRefusal::reason`] is
         /// for programs.
@@ -26,10 +26,10 @@ macro_rules! refusals {
 
         impl CommandRefusal {
             /// All codes that [`CommandRefusal::reason`] returns.
-            pub const REASONS: &[&'static str] = &[$($code),*];
+            pub const REASONS: &[ReasonCode] = &[$($code),*];
 
             /// The stable code used in logs, metrics and responses.
-            pub fn reason(&self) -> &'static str {
+            pub fn reason(&self) -> ReasonCode {
                 match self {
                     $(Self::$variant { .. } => $code,)*
                 }
@@ -41,19 +41,19 @@ macro_rules! refusals {
 refusals! {
     /// The catalog has no cluster yet.
     "the registry has no cluster yet: start the first gateway to initialise it" =>
-    "not-initialised" NotInitialised
+    ReasonCode::NotInitialised, NotInitialised
 
     /// The catalog already has a cluster.
     "the registry already belongs to cluster {cluster}: use a separate state directory for a new \
      cluster" =>
-    "already-initialised" AlreadyInitialised {
+    ReasonCode::AlreadyInitialised, AlreadyInitialised {
         /// Its name.
         cluster: ClusterName,
     }
 
     /// The command was already applied: its revision is not newer than the catalog's.
     "revision {asked} is not newer than {have}: the log was replayed over a newer state" =>
-    "revision-replayed" RevisionReplayed {
+    ReasonCode::RevisionReplayed, RevisionReplayed {
         /// The catalog's revision.
         have: Revision,
         /// The command's revision.
@@ -62,7 +62,7 @@ refusals! {
 
     /// A command argument is invalid.
     "invalid {what} {value:?}: {rule}" =>
-    "invalid-value" Invalid {
+    ReasonCode::InvalidValue, Invalid {
         /// Which argument.
         what: String,
         /// The value, truncated to 128 bytes.
@@ -73,14 +73,14 @@ refusals! {
 
     /// A limit was reached.
     "limit of {} {bound} reached: remove what is no longer needed, then try again", bound.limit() =>
-    "limit-reached" LimitReached {
+    ReasonCode::LimitReached, LimitReached {
         /// The limit.
         bound: CatalogLimit,
     }
 
     /// The gateway already exists with different settings.
     "gateway {node} is already a member with different settings: update it, or remove it first" =>
-    "gateway-exists" GatewayExists {
+    ReasonCode::GatewayExists, GatewayExists {
         /// Its node ID.
         node: NodeId,
     }
@@ -88,7 +88,7 @@ refusals! {
     /// The gateway is not known.
     "gateway {node} is not a member of this cluster: check the list of gateways, or join it with a \
      token" =>
-    "gateway-unknown" GatewayUnknown {
+    ReasonCode::GatewayUnknown, GatewayUnknown {
         /// Its node ID.
         node: NodeId,
     }
@@ -96,7 +96,7 @@ refusals! {
     /// The gateway was removed.
     "gateway {node} was removed from this cluster: start it as a new gateway, with a new \
      --data-dir and a new token" =>
-    "gateway-removed" GatewayRemoved {
+    ReasonCode::GatewayRemoved, GatewayRemoved {
         /// Its node ID.
         node: NodeId,
     }
@@ -105,14 +105,14 @@ refusals! {
     "gateway {node} is the last ready gateway in use: all others are draining, removed, \
      unresponsive or forwarders; first run causeway gateways undrain on one, or add another \
      gateway" =>
-    "gateway-last-in-use" GatewayLastInUse {
+    ReasonCode::GatewayLastInUse, GatewayLastInUse {
         /// Its node ID.
         node: NodeId,
     }
 
     /// The resource changed after it was read.
     "{resource} was changed concurrently: review its current state and run this again" =>
-    "resource-changed" ResourceChanged {
+    ReasonCode::ResourceChanged, ResourceChanged {
         /// Its kind and name.
         resource: String,
     }
@@ -122,7 +122,7 @@ refusals! {
      which is reserved for removed gateways: finish a rotation, or reinstate subjects that no \
      longer need to be revoked",
     Revocation::MAX_TRUST_BYTES =>
-    "trust-too-large" TrustTooLarge {
+    ReasonCode::TrustTooLarge, TrustTooLarge {
         /// The trust domain.
         trust_domain: TrustDomain,
         /// Their size in bytes.
@@ -132,26 +132,26 @@ refusals! {
     /// A rotation is in progress.
     "a new root was staged at unix time {since} and is not active yet: see causeway ca show, or \
      end that rotation first" =>
-    "rotation-under-way" RotationUnderWay {
+    ReasonCode::RotationUnderWay, RotationUnderWay {
         /// When it began, in seconds since the Unix epoch.
         since: u64,
     }
 
     /// Only a staged root can be activated.
     "that root is not staged: start with causeway ca rotate" =>
-    "root-not-staged" RootNotStaged
+    ReasonCode::RootNotStaged, RootNotStaged
 
     /// The root is not one of the cluster's.
     "that root does not belong to this cluster: list the roots with causeway ca show" =>
-    "root-unknown" RootUnknown
+    ReasonCode::RootUnknown, RootUnknown
 
     /// The active root cannot be dropped.
     "that root signs the cluster's certificates: rotate to another one first" =>
-    "root-active" RootActive
+    ReasonCode::RootActive, RootActive
 
     /// The subject is not revoked.
     "{subject} is not revoked: list the revocations with causeway revocations" =>
-    "not-revoked" NotRevoked {
+    ReasonCode::NotRevoked, NotRevoked {
         /// The subject.
         subject: RevokedSubject,
     }
@@ -159,7 +159,7 @@ refusals! {
     /// The last signing gateway cannot be removed.
     "gateway {node} is the last one that can run the registry: add another gateway before removing \
      it" =>
-    "gateway-last" GatewayLast {
+    ReasonCode::GatewayLast, GatewayLast {
         /// Its node ID.
         node: NodeId,
     }
@@ -167,7 +167,7 @@ refusals! {
     /// A gateway's role cannot change.
     "gateway {node} has role {role} and cannot change to {asked}: remove it and join it again with \
      a token for that role" =>
-    "gateway-role-fixed" GatewayRoleFixed {
+    ReasonCode::GatewayRoleFixed, GatewayRoleFixed {
         /// Its node ID.
         node: NodeId,
         /// Its role.
@@ -178,7 +178,7 @@ refusals! {
 
     /// The token ID is in use.
     "token {id} already exists: try again with a new id" =>
-    "token-exists" TokenExists {
+    ReasonCode::TokenExists, TokenExists {
         /// Its ID.
         id: TokenId,
     }
@@ -186,7 +186,7 @@ refusals! {
     /// The token does not exist or was purged.
     "token {id} is unknown: it belongs to another cluster or expired long ago; create a new one in \
      this cluster" =>
-    "token-unknown" TokenUnknown {
+    ReasonCode::TokenUnknown, TokenUnknown {
         /// Its ID.
         id: TokenId,
     }
@@ -194,7 +194,7 @@ refusals! {
     /// The token has expired.
     "token {id} expired at unix time {expires_at} (now {at}): create a new one, or correct the \
      gateway's clock" =>
-    "token-expired" TokenExpired {
+    ReasonCode::TokenExpired, TokenExpired {
         /// Its ID.
         id: TokenId,
         /// When it expired, in seconds since the Unix epoch.
@@ -205,21 +205,21 @@ refusals! {
 
     /// The token has no uses left.
     "token {id} has no uses left: create a new one, with more uses if many workloads share it" =>
-    "token-used-up" TokenUsedUp {
+    ReasonCode::TokenUsedUp, TokenUsedUp {
         /// Its ID.
         id: TokenId,
     }
 
     /// The token was revoked.
     "token {id} was revoked: ask the operator of this cluster for a new one" =>
-    "token-revoked" TokenRevoked {
+    ReasonCode::TokenRevoked, TokenRevoked {
         /// Its ID.
         id: TokenId,
     }
 
     /// The token's kind does not match its user.
     "token {id} is for a {kind} but was presented by {user}: create a token of the right kind" =>
-    "token-wrong-kind" TokenWrongKind {
+    ReasonCode::TokenWrongKind, TokenWrongKind {
         /// Its ID.
         id: TokenId,
         /// The token's kind.
@@ -230,7 +230,7 @@ refusals! {
 
     /// The identity belongs to another trust domain.
     "identity {identity} is not in this cluster's trust domain {own}: use an identity in {own}" =>
-    "identity-foreign" IdentityForeign {
+    ReasonCode::IdentityForeign, IdentityForeign {
         /// The identity.
         identity: SpiffeId,
         /// The cluster's trust domain.
@@ -240,21 +240,21 @@ refusals! {
     /// The identity is not a workload identity.
     "identity {identity} is not a workload identity: use the form \
      spiffe://TRUST-DOMAIN/ns/NAMESPACE/sa/ACCOUNT" =>
-    "identity-not-a-workload" IdentityNotAWorkload {
+    ReasonCode::IdentityNotAWorkload, IdentityNotAWorkload {
         /// The identity.
         identity: SpiffeId,
     }
 
     /// There is no such service.
     "service {service} is unknown: create a token that declares it" =>
-    "service-unknown" ServiceUnknown {
+    ReasonCode::ServiceUnknown, ServiceUnknown {
         /// Its name.
         service: ServiceName,
     }
 
     /// The service is exported.
     "service {service} is exported: unexport it before removing it" =>
-    "service-exported" ServiceExported {
+    ReasonCode::ServiceExported, ServiceExported {
         /// Its name.
         service: ServiceName,
     }
@@ -263,7 +263,7 @@ refusals! {
     "service {service} has ports {declared}, but {asked} was given: all endpoints must serve the \
      same ports; omit the ports here, or change the service's ports with `causeway apply` (kind \
      Service)" =>
-    "ports-differ" PortsDiffer {
+    ReasonCode::PortsDiffer, PortsDiffer {
         /// Its name.
         service: ServiceName,
         /// The service's ports.
@@ -275,7 +275,7 @@ refusals! {
     /// The identity may not serve the service.
     "identity {identity} may not serve {service}: create a token for it that declares the service \
      or, if it joined through an attestor, delete its state directory so that it joins again" =>
-    "may-not-serve" MayNotServe {
+    ReasonCode::MayNotServe, MayNotServe {
         /// The identity.
         identity: SpiffeId,
         /// The service.
@@ -285,7 +285,7 @@ refusals! {
     /// A cluster cannot export to itself.
     "service {service} cannot be exported to {cluster}, which is this cluster: name other \
      clusters" =>
-    "export-to-self" ExportToSelf {
+    ReasonCode::ExportToSelf, ExportToSelf {
         /// The service.
         service: ServiceName,
         /// This cluster.
@@ -295,7 +295,7 @@ refusals! {
     /// The service is not exported to any of the given clusters.
     "service {service} is not exported, or not to the given cluster: list the exports with \
      `causeway exports`" =>
-    "not-exported" NotExported {
+    ReasonCode::NotExported, NotExported {
         /// The service.
         service: ServiceName,
     }
@@ -303,14 +303,14 @@ refusals! {
     /// A single cluster cannot be removed from an export to all clusters.
     "service {service} is exported to all clusters: to narrow the export, export it to the \
      clusters that should keep it" =>
-    "exported-to-all" ExportedToAll {
+    ReasonCode::ExportedToAll, ExportedToAll {
         /// The service.
         service: ServiceName,
     }
 
     /// The handle belongs to another service.
     "handle {handle} already belongs to service {service}: try again with a new random handle" =>
-    "handle-clash" HandleClash {
+    ReasonCode::HandleClash, HandleClash {
         /// The handle.
         handle: ServiceHandle,
         /// The service that has it.
@@ -319,7 +319,7 @@ refusals! {
 
     /// The invite ID is in use.
     "link invite {id} already exists: try again with a new id" =>
-    "invite-exists" InviteExists {
+    ReasonCode::InviteExists, InviteExists {
         /// Its ID.
         id: InviteId,
     }
@@ -327,7 +327,7 @@ refusals! {
     /// The invite does not exist or was purged.
     "link invite {id} is unknown: it belongs to another cluster or expired long ago; create a new \
      one in this cluster" =>
-    "invite-unknown" InviteUnknown {
+    ReasonCode::InviteUnknown, InviteUnknown {
         /// Its ID.
         id: InviteId,
     }
@@ -335,7 +335,7 @@ refusals! {
     /// The invite has expired.
     "link invite {id} expired at unix time {expires_at} (now {at}): create a new one, or correct \
      the gateway's clock" =>
-    "invite-expired" InviteExpired {
+    ReasonCode::InviteExpired, InviteExpired {
         /// Its ID.
         id: InviteId,
         /// When it expired, in seconds since the Unix epoch.
@@ -347,14 +347,14 @@ refusals! {
     /// The invite was already used.
     "link invite {id} was already used and is valid for one link only: create a new one, or remove \
      the link it created" =>
-    "invite-used" InviteUsed {
+    ReasonCode::InviteUsed, InviteUsed {
         /// Its ID.
         id: InviteId,
     }
 
     /// The invite was revoked.
     "link invite {id} was revoked: ask the operator of this cluster for a new one" =>
-    "invite-revoked" InviteRevoked {
+    ReasonCode::InviteRevoked, InviteRevoked {
         /// Its ID.
         id: InviteId,
     }
@@ -362,7 +362,7 @@ refusals! {
     /// The invite is for another cluster.
     "link invite {id} is for cluster {invited} but was presented by {cluster}: create one for \
      {cluster}" =>
-    "invite-for-another" InviteForAnother {
+    ReasonCode::InviteForAnother, InviteForAnother {
         /// Its ID.
         id: InviteId,
         /// The cluster that may use it.
@@ -373,7 +373,7 @@ refusals! {
 
     /// There is no link to that cluster.
     "no link to cluster {cluster}: list the links, or create one with an invite" =>
-    "link-unknown" LinkUnknown {
+    ReasonCode::LinkUnknown, LinkUnknown {
         /// The cluster.
         cluster: ClusterName,
     }
@@ -381,7 +381,7 @@ refusals! {
     /// Another cluster has the peer's ID.
     "cluster {peer} has the same id {id} as cluster {holder}: recreate {peer} with another \
      --cluster-id, or remove the link to {holder} if it is the same cluster, rebuilt" =>
-    "link-id-clash" LinkIdClash {
+    ReasonCode::LinkIdClash, LinkIdClash {
         /// The peer.
         peer: ClusterName,
         /// The shared ID.
@@ -394,7 +394,7 @@ refusals! {
     "cluster {peer} has the same trust domain {trust_domain} as cluster {holder}: recreate {peer} \
      with its own trust domain, or remove the link to {holder} if it is the same cluster, \
      rebuilt" =>
-    "link-trust-domain-clash" LinkTrustDomainClash {
+    ReasonCode::LinkTrustDomainClash, LinkTrustDomainClash {
         /// The peer.
         peer: ClusterName,
         /// The shared trust domain.
@@ -406,7 +406,7 @@ refusals! {
     /// Another cluster has the peer's name.
     "the name {peer} already belongs to another cluster: rename the new one, or remove the link to \
      {peer} if it was rebuilt with a new trust domain" =>
-    "link-name-clash" LinkNameClash {
+    ReasonCode::LinkNameClash, LinkNameClash {
         /// The shared name.
         peer: ClusterName,
     }
@@ -414,7 +414,7 @@ refusals! {
     /// The peer's update is not newer than the recorded one.
     "cluster {cluster} sent an update at revision {asked}, but revision {have} is already \
      recorded: nothing to do" =>
-    "link-peer-stale" LinkPeerStale {
+    ReasonCode::LinkPeerStale, LinkPeerStale {
         /// The peer.
         cluster: ClusterName,
         /// The recorded revision.
@@ -425,7 +425,7 @@ refusals! {
 
     /// A new epoch must be newer than all others.
     "epoch {asked} is not newer than {newest}: another rotation finished first; rotate again" =>
-    "epoch-not-newer" EpochNotNewer {
+    ReasonCode::EpochNotNewer, EpochNotNewer {
         /// The newest epoch of that kind of key.
         newest: Epoch,
         /// The requested epoch.
@@ -435,7 +435,7 @@ refusals! {
     /// Two epochs would be indistinguishable in connection IDs.
     "epoch {asked} collides with live epoch {live} in connection IDs, which hold only the low 4 \
      bits: use the epoch after the newest" =>
-    "epoch-clash" EpochClash {
+    ReasonCode::EpochClash, EpochClash {
         /// The live epoch with the same low bits.
         live: Epoch,
         /// The requested epoch.
@@ -444,14 +444,14 @@ refusals! {
 
     /// No key has that epoch.
     "no key has epoch {epoch}: list the epochs" =>
-    "epoch-unknown" EpochUnknown {
+    ReasonCode::EpochUnknown, EpochUnknown {
         /// The epoch.
         epoch: Epoch,
     }
 
     /// The newest key is in use.
     "epoch {epoch} is the newest and is in use: rotate the keys before dropping it" =>
-    "epoch-newest" EpochNewest {
+    ReasonCode::EpochNewest, EpochNewest {
         /// The epoch.
         epoch: Epoch,
     }
@@ -460,28 +460,28 @@ refusals! {
     "cannot allocate a virtual address for {name}: all {} virtual addresses of this cluster are in \
      use and are never released; its callers can use --listen ADDR=SERVICE:PORT instead",
     MAX_VIPS =>
-    "vip-exhausted" VipExhausted {
+    ReasonCode::VipExhausted, VipExhausted {
         /// The name that got no address.
         name: VipName,
     }
 
     /// There is no such access policy.
     "access policy {name} is unknown: list them with causeway get accesspolicies" =>
-    "access-policy-unknown" AccessPolicyUnknown {
+    ReasonCode::AccessPolicyUnknown, AccessPolicyUnknown {
         /// Its name.
         name: PolicyName,
     }
 
     /// There is no such route.
     "route {name} is unknown: list them with causeway get routes" =>
-    "route-unknown" RouteUnknown {
+    ReasonCode::RouteUnknown, RouteUnknown {
         /// Its name.
         name: RouteName,
     }
 
     /// There is no such attestor.
     "attestor {name} is unknown: list them with causeway get attestors" =>
-    "attestor-unknown" AttestorUnknown {
+    ReasonCode::AttestorUnknown, AttestorUnknown {
         /// Its name.
         name: Label,
     }
@@ -489,7 +489,7 @@ refusals! {
     /// The attestor does not allow the identity to join.
     "attestor {attestor} does not let {identity} join: add its namespace or service account to the \
      attestor's spec.allow" =>
-    "not-admitted" NotAdmitted {
+    ReasonCode::NotAdmitted, NotAdmitted {
         /// The identity.
         identity: SpiffeId,
         /// The attestor.
@@ -499,7 +499,7 @@ refusals! {
     /// The attestor does not allow the identity to serve the service.
     "attestor {attestor} does not let {identity} serve {service}: add the service to the \
      attestor's spec.allow, or do not serve it" =>
-    "service-not-admitted" ServiceNotAdmitted {
+    ReasonCode::ServiceNotAdmitted, ServiceNotAdmitted {
         /// The identity.
         identity: SpiffeId,
         /// The attestor.
@@ -512,7 +512,7 @@ refusals! {
     "{identity} was revoked at unix time {issued_before}, after its evidence was issued: it can \
      join again with newer evidence, which the platform issues periodically and to every new pod; \
      or undo the revocation with causeway reinstate" =>
-    "evidence-revoked" EvidenceRevoked {
+    ReasonCode::EvidenceRevoked, EvidenceRevoked {
         /// The identity.
         identity: SpiffeId,
         /// Evidence issued up to this time is refused, in seconds since the Unix epoch.
@@ -522,12 +522,12 @@ refusals! {
     /// The cluster is not in a federation.
     "this cluster is not a member of a federation: use `causeway federation create` or `causeway \
      federation join`" =>
-    "federation-unknown" NoFederation
+    ReasonCode::FederationUnknown, NoFederation
 
     /// The cluster is already in a federation.
     "this cluster is already a member of federation {name}: first run `causeway federation \
      leave`" =>
-    "federation-exists" FederationExists {
+    ReasonCode::FederationExists, FederationExists {
         /// The federation.
         name: Label,
     }
@@ -535,11 +535,11 @@ refusals! {
     /// The cluster may not decide about members.
     "this cluster is not an admitter of its federation: use one that `causeway federation list` \
      shows as an admitter" =>
-    "not-admitter" NotAdmitter
+    ReasonCode::NotAdmitter, NotAdmitter
 
     /// A change contradicts the federation's roster.
     "the federation cannot accept this change: {cause}" =>
-    "membership-conflict" MembershipConflict {
+    ReasonCode::MembershipConflict, MembershipConflict {
         /// Why not.
         cause: String,
     }
@@ -547,14 +547,14 @@ refusals! {
     /// Only the federation removes its links.
     "the link with {cluster} belongs to the federation: use `causeway federation refuse {cluster}` \
      for this cluster, or `causeway federation remove {cluster}` for all members" =>
-    "link-federated" LinkFederated {
+    ReasonCode::LinkFederated, LinkFederated {
         /// The member.
         cluster: ClusterName,
     }
 
     /// There is no such egress policy.
     "egress policy {name} is unknown: list them with causeway get egresspolicies" =>
-    "egress-policy-unknown" EgressPolicyUnknown {
+    ReasonCode::EgressPolicyUnknown, EgressPolicyUnknown {
         /// The policy.
         name: PolicyName,
     }

@@ -1,7 +1,7 @@
 //! Table replication messages between gateways of one cluster.
 
 use crate::{TableDigest, WorkloadRow};
-use causeway_model::{NodeId, WorkloadId};
+use causeway_model::{NodeId, ReasonCode, WorkloadId};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::sync::Arc;
@@ -153,11 +153,11 @@ pub enum PresenceMessageError {
 
 impl PresenceMessageError {
     /// The stable code for logs and metrics.
-    pub fn reason(&self) -> &'static str {
+    pub fn reason(&self) -> ReasonCode {
         match self {
-            Self::NotASibling { .. } => "not_a_sibling",
-            Self::TooManyRows { .. } => "too_many_rows",
-            Self::BadVersions { .. } => "bad_versions",
+            Self::NotASibling { .. } => ReasonCode::NotASibling,
+            Self::TooManyRows { .. } => ReasonCode::TooManyRows,
+            Self::BadVersions { .. } => ReasonCode::BadVersions,
         }
     }
 }
@@ -246,10 +246,10 @@ mod tests {
             deltas(3, 9, vec![up(1, 8)]),
             deltas(3, 9, vec![up(1, 10)]),
         ] {
-            assert_eq!(bad.check().unwrap_err().reason(), "bad_versions");
+            assert_eq!(bad.check().unwrap_err().reason().as_str(), "bad_versions");
         }
         let many = (4..=260).map(|seq| up(seq, seq)).collect();
-        assert_eq!(deltas(3, 260, many).check().unwrap_err().reason(), "too_many_rows");
+        assert_eq!(deltas(3, 260, many).check().unwrap_err().reason().as_str(), "too_many_rows");
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! A workload's row, its limits and the errors for exceeding them.
 
-use causeway_model::{Health, Locality, PortSet, ServiceName, SpiffeId, WorkloadId};
+use causeway_model::{Health, Locality, PortSet, ReasonCode, ServiceName, SpiffeId, WorkloadId};
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, SocketAddr};
 
@@ -145,17 +145,17 @@ pub enum RowError {
 
 impl RowError {
     /// The stable code for logs, metrics and responses.
-    pub fn reason(&self) -> &'static str {
+    pub fn reason(&self) -> ReasonCode {
         match self {
-            Self::TooManyServices { .. } => "too_many_services",
-            Self::DuplicateService { .. } => "duplicate_service",
-            Self::TooManyAddresses { .. } => "too_many_addresses",
-            Self::BadAddress { .. } => "bad_address",
-            Self::BadText { .. } => "bad_text",
-            Self::TooManyKeys { .. } => "too_many_keys",
-            Self::TooLarge { .. } => "row_too_large",
-            Self::TakenId { .. } => "workload_id_taken",
-            Self::TooManyRows { .. } => "too_many_rows",
+            Self::TooManyServices { .. } => ReasonCode::RowTooManyServices,
+            Self::DuplicateService { .. } => ReasonCode::DuplicateService,
+            Self::TooManyAddresses { .. } => ReasonCode::TooManyAddresses,
+            Self::BadAddress { .. } => ReasonCode::BadAddress,
+            Self::BadText { .. } => ReasonCode::BadText,
+            Self::TooManyKeys { .. } => ReasonCode::RowTooManyKeys,
+            Self::TooLarge { .. } => ReasonCode::RowTooLarge,
+            Self::TakenId { .. } => ReasonCode::WorkloadIdTaken,
+            Self::TooManyRows { .. } => ReasonCode::TooManyRows,
         }
     }
 }
@@ -292,7 +292,7 @@ pub(crate) mod tests {
         let spoil = |f: fn(&mut WorkloadRow)| {
             let mut row = good.clone();
             f(&mut row);
-            row.check().unwrap_err().reason()
+            row.check().unwrap_err().reason().as_str()
         };
         let many = |row: &mut WorkloadRow| {
             let service = row.services[0].clone();
@@ -318,7 +318,7 @@ pub(crate) mod tests {
             let ports = PortSet::try_from(ports.clone()).unwrap();
             large.services.push(WorkloadService { name, ports, health: Health::Healthy });
         }
-        assert_eq!(large.check().unwrap_err().reason(), "row_too_large");
+        assert_eq!(large.check().unwrap_err().reason().as_str(), "row_too_large");
     }
 
     /// A row of the maximum encoded size.

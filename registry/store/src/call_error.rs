@@ -1,9 +1,6 @@
 //! Errors of calls between the nodes of a Raft group.
 
-/// The refusal reason of a voter whose database differs from the one its vote is bound to.
-pub(crate) const WRONG_DISK: &str = "wrong-disk";
-/// The refusal reason of a node that has stopped participating.
-pub(crate) const STOPPED: &str = "registry-stopped";
+use causeway_model::{MaybeKnown, ReasonCode};
 
 /// Why a call to another node failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -18,7 +15,7 @@ pub enum RaftCallError {
     #[error("refused ({reason}): {message}")]
     Refused {
         /// A stable code.
-        reason: String,
+        reason: MaybeKnown<ReasonCode>,
         /// A message for the operator.
         message: String,
     },
@@ -27,15 +24,15 @@ pub enum RaftCallError {
 impl RaftCallError {
     /// Whether the other node could not decode the call.
     pub(crate) fn is_malformed(&self) -> bool {
-        self.reason() == "malformed"
+        self.reason() == ReasonCode::Malformed
     }
 
     /// The stable code for logs, metrics and responses.
-    pub fn reason(&self) -> &str {
+    pub fn reason(&self) -> MaybeKnown<ReasonCode> {
         match self {
-            Self::Unreachable(_) => "unreachable",
-            Self::Timeout => "timeout",
-            Self::Refused { reason, .. } => reason,
+            Self::Unreachable(_) => ReasonCode::Unreachable.into(),
+            Self::Timeout => ReasonCode::Timeout.into(),
+            Self::Refused { reason, .. } => reason.clone(),
         }
     }
 }

@@ -16,9 +16,7 @@ use crate::record::{RecordError, RecordKind, decode_record, encode_record};
 use causeway_model::NodeId;
 use causeway_wire::CodecError;
 use parking_lot::RwLock;
-use redb::{
-    Database, Durability, ReadTransaction, ReadableDatabase, TableDefinition, WriteTransaction,
-};
+use redb::{Database, ReadTransaction, ReadableDatabase, TableDefinition, WriteTransaction};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::io::ErrorKind;
@@ -148,7 +146,7 @@ impl RegistryDisk {
             let first = failure.is_none();
             if first {
                 tracing::error!(
-                    reason = error.reason(), %error,
+                    reason = error.reason().as_str(), %error,
                     "the registry failed and stopped participating in the Raft group"
                 );
                 *failure = Some(Arc::new(error.clone()));
@@ -176,21 +174,6 @@ impl RegistryDisk {
             let value = write(&transaction)?;
             transaction.commit()?;
             Ok(value)
-        })
-        .await
-    }
-
-    /// Runs a write transaction that becomes durable with the next [`RegistryDisk::write`].
-    pub(crate) async fn write_lazily(
-        self: &Arc<Self>,
-        write: impl FnOnce(&WriteTransaction) -> Result<(), DatabaseError> + Send + 'static,
-    ) -> Result<(), StoreError> {
-        self.run("write to", move |database| {
-            let mut transaction = database.begin_write()?;
-            transaction.set_durability(Durability::None)?;
-            write(&transaction)?;
-            transaction.commit()?;
-            Ok(())
         })
         .await
     }

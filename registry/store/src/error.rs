@@ -1,6 +1,6 @@
 //! Database errors.
 
-use causeway_model::NodeId;
+use causeway_model::{NodeId, ReasonCode};
 use std::path::PathBuf;
 
 const DAMAGED_ADVICE: &str = "check the disk, move the file away and join this gateway again or, \
@@ -125,20 +125,20 @@ pub enum StoreError {
 
 impl StoreError {
     /// The stable code for logs, metrics and responses.
-    pub fn reason(&self) -> &'static str {
+    pub fn reason(&self) -> ReasonCode {
         match self {
-            Self::Disk { .. } => "disk",
-            Self::Link { .. } => "link",
-            Self::Corrupt { .. } => "corrupt",
-            Self::Locked { .. } => "locked",
-            Self::Missing { .. } => "missing",
-            Self::WrongNode { .. } => "wrong-node",
-            Self::Newer { .. } => "newer-format",
-            Self::Closed { .. } => "closed",
-            Self::Stopped { .. } => "stopped",
-            Self::Exists { .. } => "exists",
-            Self::NotInitialised => "not-initialised",
-            Self::Config { .. } => "config",
+            Self::Disk { .. } => ReasonCode::Disk,
+            Self::Link { .. } => ReasonCode::Link,
+            Self::Corrupt { .. } => ReasonCode::Corrupt,
+            Self::Locked { .. } => ReasonCode::Locked,
+            Self::Missing { .. } => ReasonCode::Missing,
+            Self::WrongNode { .. } => ReasonCode::WrongNode,
+            Self::Newer { .. } => ReasonCode::NewerFormat,
+            Self::Closed { .. } => ReasonCode::Closed,
+            Self::Stopped { .. } => ReasonCode::Stopped,
+            Self::Exists { .. } => ReasonCode::Exists,
+            Self::NotInitialised => ReasonCode::NotInitialised,
+            Self::Config { .. } => ReasonCode::Config,
         }
     }
 

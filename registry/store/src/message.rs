@@ -10,7 +10,7 @@ use crate::propose::{CommittedChange, ProposeError};
 use crate::raft::TypeConfig;
 use bytes::Bytes;
 use causeway_catalog::Command;
-use causeway_model::{NodeId, format};
+use causeway_model::{NodeId, ReasonCode, format};
 use causeway_wire::codec::{MAX_FRAME, from_slice, to_vec};
 use causeway_wire::peer::RegistryMethod;
 use openraft::raft::VoteResponse;
@@ -100,6 +100,13 @@ pub(crate) enum TransferRequest {
     TakeOver { disk: Option<DiskId>, leader: StoredVote, last: Option<EntryId> },
     /// From the successor to the voters, which ignore the lease of `leader`.
     Vote { request: RaftVoteRequest, leader: StoredVote },
+}
+
+/// A body of [`RegistryMethod::ReadIndex`] from the leader. The member replies once it has applied
+/// the log up to `index`. Releases before 0.3 know only the empty body, and refuse this one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct AwaitApplied {
+    pub(crate) index: u64,
 }
 
 /// A chunk of a snapshot record.
@@ -194,7 +201,7 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, RaftCallError> 
     if bytes.len() >= MAX_BODY {
         let size = bytes.len() + 1;
         return Err(refused(
-            "too-large",
+            ReasonCode::TooLarge,
             &format!("the body has {size} bytes, but the limit is {MAX_BODY}"),
         ));
     }
@@ -206,18 +213,18 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, RaftCallError> 
 
 pub(crate) fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, RaftCallError> {
     let (&version, bytes) =
-        body.split_first().ok_or_else(|| refused("malformed", &"the body is empty"))?;
+        body.split_first().ok_or_else(|| refused(ReasonCode::Malformed, &"the body is empty"))?;
     let Some(decoded) = format::decode(version.into(), || from_slice(bytes)) else {
         let known = format::header_version(format::LATEST);
         let message = format!(
             "the body has version {version}, but this release supports {known}: upgrade the older \
              gateway"
         );
-        return Err(refused("unknown-version", &message));
+        return Err(refused(ReasonCode::UnknownVersion, &message));
     };
     decoded.map_err(|error| refused(error.reason(), &error))
 }
 
-pub(crate) fn refused(reason: &str, message: &impl ToString) -> RaftCallError {
-    RaftCallError::Refused { reason: reason.to_owned(), message: message.to_string() }
+pub(crate) fn refused(reason: ReasonCode, message: &impl ToString) -> RaftCallError {
+    RaftCallError::Refused { reason: reason.into(), message: message.to_string() }
 }

@@ -3,7 +3,7 @@
 mod pending_append;
 mod transfer;
 
-use crate::call_error::{RaftCallError, WRONG_DISK};
+use crate::call_error::RaftCallError;
 use crate::format::LogEntry;
 use crate::member::RaftMember;
 use crate::member_tracker::MemberTracker;
@@ -14,7 +14,7 @@ use crate::message::{
 use crate::raft::{RaftSnapshot, RaftVote, TypeConfig};
 use crate::record::{RecordKind, encode_record};
 use bytes::Bytes;
-use causeway_model::NodeId;
+use causeway_model::{NodeId, ReasonCode};
 use causeway_wire::peer::RegistryMethod;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkV2};
@@ -101,7 +101,9 @@ impl RaftClient {
         match error {
             None => self.shared.tracker.record_response(self.target, term),
             Some(RaftCallError::Timeout) => {}
-            Some(RaftCallError::Refused { reason, message }) if reason == WRONG_DISK => {
+            Some(RaftCallError::Refused { reason, message })
+                if *reason == ReasonCode::WrongDisk =>
+            {
                 tracing::warn!(
                     to = %self.target, %message,
                     "a member returned with a different database"

@@ -1,7 +1,7 @@
 //! Results of proposing a change.
 
 use causeway_catalog::{CommandOutcome, CommandRefusal};
-use causeway_model::{NodeId, Revision};
+use causeway_model::{NodeId, ReasonCode, Revision};
 use serde::{Deserialize, Serialize};
 
 /// A committed change.
@@ -82,16 +82,16 @@ impl ProposeError {
     }
 
     /// The stable code for logs, metrics and responses.
-    pub fn reason(&self) -> &'static str {
+    pub fn reason(&self) -> ReasonCode {
         match self {
             Self::Refused(refusal) => refusal.reason(),
-            Self::NoLeader { .. } => "no-quorum",
-            Self::NotInitialised => "not-initialised",
-            Self::TooLarge { .. } => "too-large",
-            Self::Timeout { .. } => "timeout",
-            Self::Failed { .. } => "registry-failed",
-            Self::MemberTooOld { .. } => "member-too-old",
-            Self::Membership { .. } => "membership",
+            Self::NoLeader { .. } => ReasonCode::NoQuorum,
+            Self::NotInitialised => ReasonCode::NotInitialised,
+            Self::TooLarge { .. } => ReasonCode::TooLarge,
+            Self::Timeout { .. } => ReasonCode::Timeout,
+            Self::Failed { .. } => ReasonCode::RegistryFailed,
+            Self::MemberTooOld { .. } => ReasonCode::MemberTooOld,
+            Self::Membership { .. } => ReasonCode::Membership,
         }
     }
 

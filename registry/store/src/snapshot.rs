@@ -3,6 +3,7 @@
 use crate::RaftCallError;
 use crate::format::SnapshotHeader;
 use crate::message::{MAX_SNAPSHOT_LEN, SnapshotChunk, refused};
+use causeway_model::ReasonCode;
 
 /// The result of adding a chunk.
 #[derive(Debug, PartialEq, Eq)]
@@ -38,7 +39,7 @@ impl IncomingSnapshot {
         if offset + chunk.data.len() > MAX_SNAPSHOT_LEN {
             self.current = None;
             return Err(refused(
-                "too-large",
+                ReasonCode::TooLarge,
                 &format!("the snapshot exceeds {MAX_SNAPSHOT_LEN} bytes"),
             ));
         }

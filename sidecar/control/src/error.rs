@@ -3,7 +3,7 @@
 use crate::state_dir::StateDirError;
 use crate::timestamp::format_timestamp;
 use causeway_identity::IdentityError;
-use causeway_model::{ClusterFacts, ClusterName, ServiceName, TrustDomain};
+use causeway_model::{ClusterFacts, ClusterName, MaybeKnown, ReasonCode, ServiceName, TrustDomain};
 use causeway_transport::ConnectError;
 use std::path::PathBuf;
 
@@ -201,7 +201,7 @@ pub enum BootstrapError {
         /// The refused operation.
         what: &'static str,
         /// The gateway's stable reason code.
-        reason: String,
+        reason: MaybeKnown<ReasonCode>,
         /// The gateway's message for the operator.
         message: String,
     },
@@ -262,13 +262,13 @@ impl BootstrapError {
             Self::WrongCluster { .. } => "wrong-cluster",
             Self::WrongRoot { .. } => "wrong-fingerprint",
             Self::ClockSkew { .. } => "clock",
-            Self::Refused { reason, .. } => reason,
+            Self::Refused { reason, .. } => reason.as_str(),
             Self::InvalidSvid { .. } => "bad-issue",
             Self::Revoked { .. } => "revoked",
             Self::OtherDomain { .. } => "wrong-cluster",
             Self::State(error) => error.reason(),
-            Self::Identity(error) => error.reason(),
-            Self::Endpoint(error) => error.reason(),
+            Self::Identity(error) => error.reason().as_str(),
+            Self::Endpoint(error) => error.reason().as_str(),
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Classifies gateway refusals as retryable or fatal.
 
+use causeway_model::{MaybeKnown, ReasonCode};
 use std::time::{Duration, Instant};
 
 /// A gateway checks with the leader before it refuses a registration. A refusal slower than this
@@ -10,32 +11,32 @@ const FATAL_AFTER: Duration = Duration::from_millis(400);
 
 /// Whether a retry may succeed without intervention: the gateway is busy, starting, stopping or has
 /// no leader.
-pub(crate) fn is_transient(reason: &str) -> bool {
+pub(crate) fn is_transient(reason: ReasonCode) -> bool {
     matches!(
         reason,
-        "no-quorum"
-            | "no-leader"
-            | "not-ready"
-            | "not-initialised"
-            | "timeout"
-            | "unreachable"
-            | "unavailable"
-            | "overloaded"
-            | "draining"
-            | "going-away"
-            | "superseded"
-            | "hello-timeout"
-            | "internal"
-            | "registry-failed"
-            | "stopped"
-            | "closed"
+        ReasonCode::NoQuorum
+            | ReasonCode::NoLeader
+            | ReasonCode::NotReady
+            | ReasonCode::NotInitialised
+            | ReasonCode::Timeout
+            | ReasonCode::Unreachable
+            | ReasonCode::Unavailable
+            | ReasonCode::Overloaded
+            | ReasonCode::Draining
+            | ReasonCode::GoingAway
+            | ReasonCode::Superseded
+            | ReasonCode::HelloTimeout
+            | ReasonCode::Internal
+            | ReasonCode::RegistryFailed
+            | ReasonCode::Stopped
+            | ReasonCode::Closed
     )
 }
 
 /// Whether the gateway closed the connection because of the sidecar's identity or token, which a
 /// retry cannot fix.
-pub(crate) fn is_fatal_close(reason: &str) -> bool {
-    matches!(reason, "token-refused" | "wrong-role" | "wrong-identity")
+pub(crate) fn is_fatal_close(reason: ReasonCode) -> bool {
+    matches!(reason, ReasonCode::TokenRefused | ReasonCode::WrongRole | ReasonCode::WrongIdentity)
 }
 
 /// The severity of a refused registration.
@@ -51,12 +52,14 @@ pub(crate) enum RefusalSeverity {
 }
 
 /// Classifies the reason for a refused registration.
-pub(crate) fn registration_severity(reason: &str) -> RefusalSeverity {
+pub(crate) fn registration_severity(reason: &MaybeKnown<ReasonCode>) -> RefusalSeverity {
+    let Some(reason) = reason.known() else { return RefusalSeverity::Transient };
     match reason {
-        "ports-differ" | "identity-foreign" | "identity-not-a-workload" | "invalid-value" => {
-            RefusalSeverity::Fatal
-        }
-        "may-not-serve" | "service-unknown" => RefusalSeverity::FatalIfPersistent,
+        ReasonCode::PortsDiffer
+        | ReasonCode::IdentityForeign
+        | ReasonCode::IdentityNotAWorkload
+        | ReasonCode::InvalidValue => RefusalSeverity::Fatal,
+        ReasonCode::MayNotServe | ReasonCode::ServiceUnknown => RefusalSeverity::FatalIfPersistent,
         _ => RefusalSeverity::Transient,
     }
 }
@@ -101,9 +104,9 @@ mod tests {
         for reason in
             ["token-unknown", "token-expired", "token-used-up", "token-revoked", "token-wrong-kind"]
         {
-            assert!(!is_transient(reason), "{reason}");
+            assert!(!is_transient(ReasonCode::from_text(reason).unwrap()), "{reason}");
         }
-        assert!(is_transient("no-quorum"));
+        assert!(is_transient(ReasonCode::NoQuorum));
     }
 
     #[test]
@@ -129,8 +132,14 @@ mod tests {
 
     #[test]
     fn a_lagging_registry_is_not_a_configuration_error() {
-        assert_eq!(registration_severity("ports-differ"), RefusalSeverity::Fatal);
-        assert_eq!(registration_severity("may-not-serve"), RefusalSeverity::FatalIfPersistent);
-        assert_eq!(registration_severity("a-word-of-a-later-release"), RefusalSeverity::Transient);
+        assert_eq!(registration_severity(&"ports-differ".into()), RefusalSeverity::Fatal);
+        assert_eq!(
+            registration_severity(&"may-not-serve".into()),
+            RefusalSeverity::FatalIfPersistent
+        );
+        assert_eq!(
+            registration_severity(&"a-word-of-a-later-release".into()),
+            RefusalSeverity::Transient
+        );
     }
 }

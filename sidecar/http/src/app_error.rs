@@ -1,5 +1,6 @@
 //! Errors of messages from and to applications, for both HTTP versions.
 
+use causeway_model::ReasonCode;
 use h2::Reason;
 use std::io;
 
@@ -25,8 +26,22 @@ pub enum AppError {
 pub struct SendRequestError<B> {
     /// The cause.
     pub error: AppError,
-    /// The request body, if the application certainly did not process the request.
-    pub unprocessed: Option<B>,
+    /// What is known about the request's fate.
+    pub delivery: Delivery,
+    /// The request body, which may be partly read.
+    pub body: B,
+}
+
+/// Whether the application has processed a request that it has not responded to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Delivery {
+    /// It certainly has not.
+    Unprocessed,
+    /// It has reset its HTTP/1.1 connection before the first byte of a response. Closing with the
+    /// request unread does that, but so does aborting after processing it.
+    ConnectionReset,
+    /// It may have.
+    Unknown,
 }
 
 impl AppError {
@@ -77,12 +92,12 @@ pub enum Http1ParseError {
 
 impl Http1ParseError {
     /// The stable reason for logs, metrics and responses.
-    pub fn reason(self) -> &'static str {
+    pub fn reason(self) -> ReasonCode {
         match self {
-            Self::TooManyHeaders | Self::TooLong => "head-too-large",
-            Self::Syntax(_) => "bad-request",
-            Self::Coding => "unknown-coding",
-            Self::Timeout => "header-timeout",
+            Self::TooManyHeaders | Self::TooLong => ReasonCode::HeadTooLarge,
+            Self::Syntax(_) => ReasonCode::BadRequest,
+            Self::Coding => ReasonCode::UnknownCoding,
+            Self::Timeout => ReasonCode::HeaderTimeout,
         }
     }
 }

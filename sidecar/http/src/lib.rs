@@ -24,7 +24,7 @@ mod unacknowledged;
 /// Timeout for a request head, from its first byte.
 pub const HEADER_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 
-pub use app_error::{AppError, Http1ParseError, ResetCode, SendRequestError};
+pub use app_error::{AppError, Delivery, Http1ParseError, ResetCode, SendRequestError};
 pub use body_progress::{BodyProgress, BodyProgressState, WatchedBody};
 pub use connection_auth::binds_connection;
 pub use frame::{HeadCodec, data, encode_reset, frame, part};
@@ -33,7 +33,8 @@ pub use head::{
     sanitize_from_peer,
 };
 pub use headers::{
-    AUTH_DEPTH, HEDGED, HOP, IDENTITY, PINNED_CONNECTION, REASON, SESSION, content_length, is_grpc,
+    AUTH_DEPTH, CLOSED, HEDGED, HOP, IDENTITY, PINNED_CONNECTION, REASON, SESSION, content_length,
+    is_grpc,
 };
 pub use http1::{
     HalfCloseHandle, Http1Connection, Http1Requester, Http1Socket, Http1Tunnel, PendingUpgrade,
@@ -42,7 +43,9 @@ pub use http1::{
 pub use http2::{Http2Limits, Http2StreamPermit, ResetStream, serve as serve_http2};
 pub use interim::{InterimResponses, InterimSender, MAX_INTERIM};
 pub use pool::{AppConnectionPool, AppHttpVersion, AppPoolError, AppSender};
-pub use refusal::{HttpRefusal, RATE_LIMITED, RefusingHop, is_denied, is_rate_limited};
+pub use refusal::{
+    HttpRefusal, RefusingHop, WithholdResponse, is_denied, is_rate_limited, refusal_reason,
+};
 pub use replay::ReplayBody;
 pub use stream::{
     ChunkSource, MeshBody, MessageReader, MessageWriter, PeerBody, StallTracker, TunnelSource,

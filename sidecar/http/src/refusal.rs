@@ -3,6 +3,7 @@
 
 use crate::headers::{HOP, REASON};
 use bytes::Bytes;
+use causeway_model::ReasonCode;
 use causeway_wire::CloseCode;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, WWW_AUTHENTICATE};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
@@ -15,18 +16,25 @@ const UNAVAILABLE: u16 = 14;
 /// The challenge for an invalid token (RFC 6750 section 3).
 const INVALID_TOKEN: HeaderValue = HeaderValue::from_static("Bearer error=\"invalid_token\"");
 
-/// The reason for a request that exceeds a route's rate limit.
-pub const RATE_LIMITED: &str = "rate-limited";
+/// The reason in a response that the mesh generated, if this release knows it.
+pub fn refusal_reason(headers: &HeaderMap) -> Option<ReasonCode> {
+    ReasonCode::from_text(headers.get(REASON)?.to_str().ok()?)
+}
 
-/// Whether a response with `headers` reports a [rate limit](RATE_LIMITED).
+/// Whether a response with `headers` reports a rate limit.
 pub fn is_rate_limited(headers: &HeaderMap) -> bool {
-    headers.get(REASON).is_some_and(|reason| reason == RATE_LIMITED)
+    refusal_reason(headers) == Some(ReasonCode::RateLimited)
 }
 
 /// Whether a response with `headers` reports a denial by access policies.
 pub fn is_denied(headers: &HeaderMap) -> bool {
-    headers.get(REASON).is_some_and(|reason| reason == CloseCode::Denied.reason())
+    refusal_reason(headers) == Some(ReasonCode::Denied)
 }
+
+/// Response extension: close the HTTP/1.1 connection or reset the HTTP/2 stream instead of
+/// responding. The client decides whether to repeat its request (RFC 9112 section 9.3.1).
+#[derive(Clone, Copy, Debug)]
+pub struct WithholdResponse;
 
 /// The part of the mesh that generates a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,7 +59,7 @@ impl RefusingHop {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HttpRefusal {
     /// The machine-readable reason.
-    pub reason: &'static str,
+    pub reason: ReasonCode,
     /// The human-readable text. It omits details meant only for the other side's operator.
     pub text: String,
 }
@@ -79,19 +87,24 @@ impl HttpRefusal {
             ) => 503,
             Some(_) => 502,
             None => match self.reason {
-                "bad-request" | "bad-path" => 400,
-                "invalid-token" => 401,
-                "auth-denied" | "egress-denied" => 403,
-                "no-route" => 404,
-                "body-too-large" => 413,
-                "misdirected" => 421,
-                RATE_LIMITED => 429,
-                "header-timeout" => 408,
-                "head-too-large" => 431,
-                "unknown-coding" => 501,
-                "connect-timeout" | "timed-out" | "request-timeout" => 504,
-                "upstream-closed" | "upstream-invalid" | "stream-closed" | "stream-reset"
-                | "rewrite-failed" => 502,
+                ReasonCode::BadRequest | ReasonCode::BadPath => 400,
+                ReasonCode::InvalidToken => 401,
+                ReasonCode::AuthDenied | ReasonCode::EgressDenied => 403,
+                ReasonCode::NoRoute => 404,
+                ReasonCode::BodyTooLarge => 413,
+                ReasonCode::Misdirected => 421,
+                ReasonCode::RateLimited => 429,
+                ReasonCode::HeaderTimeout => 408,
+                ReasonCode::HeadTooLarge => 431,
+                ReasonCode::UnknownCoding => 501,
+                ReasonCode::ConnectTimeout | ReasonCode::TimedOut | ReasonCode::RequestTimeout => {
+                    504
+                }
+                ReasonCode::UpstreamClosed
+                | ReasonCode::UpstreamInvalid
+                | ReasonCode::StreamClosed
+                | ReasonCode::StreamReset
+                | ReasonCode::RewriteFailed => 502,
                 _ => 503,
             },
         };
@@ -101,7 +114,8 @@ impl HttpRefusal {
     /// The gRPC status. A call that never reached an application is retryable, even after a
     /// timeout.
     pub fn grpc_status(&self) -> u16 {
-        let unreached = ["connect-timeout", "timed-out", CloseCode::UpstreamTimeout.reason()];
+        let unreached =
+            [ReasonCode::ConnectTimeout, ReasonCode::TimedOut, ReasonCode::UpstreamTimeout];
         if unreached.contains(&self.reason) { UNAVAILABLE } else { grpc_status(self.status()) }
     }
 
@@ -109,7 +123,7 @@ impl HttpRefusal {
     pub fn to_response(&self, hop: RefusingHop, grpc: bool) -> (StatusCode, HeaderMap, Bytes) {
         let status = self.status();
         let mut headers = HeaderMap::with_capacity(8);
-        headers.insert(REASON, HeaderValue::from_static(self.reason));
+        headers.insert(REASON, HeaderValue::from_static(self.reason.as_str()));
         headers.insert(HOP, HeaderValue::from_static(hop.as_str()));
         if status == StatusCode::UNAUTHORIZED {
             headers.insert(WWW_AUTHENTICATE, INVALID_TOKEN);
@@ -162,7 +176,10 @@ mod tests {
     use super::*;
 
     fn refusal(reason: &'static str) -> HttpRefusal {
-        HttpRefusal { reason, text: "100 % gone, \u{e9}".to_owned() }
+        HttpRefusal {
+            reason: ReasonCode::from_text(reason).unwrap(),
+            text: "100 % gone, \u{e9}".to_owned(),
+        }
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Errors of HTTP messages between sidecars.
 
 use crate::app_error::ResetCode;
+use causeway_model::ReasonCode;
 use causeway_transport::{ReadError, WriteError, close_reason};
 use causeway_wire::CloseCode;
 
@@ -40,9 +41,9 @@ pub enum MessageReadError {
     /// The connection was lost.
     #[error(
         "lost the connection to the other sidecar: {}",
-        CloseCode::from_reason(.0).map_or(*.0, CloseCode::meaning)
+        CloseCode::from_reason(*.0).map_or(ReasonCode::as_str(*.0), CloseCode::meaning)
     )]
-    ConnectionLost(&'static str),
+    ConnectionLost(ReasonCode),
     /// A frame is invalid.
     #[error(transparent)]
     Frame(#[from] HttpFrameError),
@@ -56,16 +57,16 @@ pub enum MessageReadError {
 
 impl MessageReadError {
     /// The stable reason for logs, metrics and responses.
-    pub fn reason(&self) -> &'static str {
+    pub fn reason(&self) -> ReasonCode {
         match self {
             Self::Reset(code) => {
-                CloseCode::from_code(*code).map_or("stream-reset", CloseCode::reason)
+                CloseCode::from_code(*code).map_or(ReasonCode::StreamReset, CloseCode::reason)
             }
-            Self::ResetStream(_) => "upstream-closed",
-            Self::ConnectionLost(reason) => reason,
-            Self::Frame(HttpFrameError::Truncated) => "stream-closed",
+            Self::ResetStream(_) => ReasonCode::UpstreamClosed,
+            Self::ConnectionLost(reason) => *reason,
+            Self::Frame(HttpFrameError::Truncated) => ReasonCode::StreamClosed,
             Self::Frame(_) | Self::Head(_) | Self::UnexpectedFrame(_) => {
-                CloseCode::ProtocolViolation.reason()
+                ReasonCode::ProtocolViolation
             }
         }
     }
@@ -90,7 +91,7 @@ impl From<ReadError> for MessageReadError {
         match error {
             ReadError::Reset(code) => Self::Reset(code.into_inner()),
             ReadError::ConnectionLost(error) => Self::ConnectionLost(close_reason(&error)),
-            _ => Self::ConnectionLost("stream-closed"),
+            _ => Self::ConnectionLost(ReasonCode::StreamClosed),
         }
     }
 }
@@ -103,7 +104,7 @@ pub enum MessageWriteError<E> {
     Stopped(u64),
     /// The connection was lost.
     #[error("lost the connection to the other sidecar: {0}")]
-    ConnectionLost(&'static str),
+    ConnectionLost(ReasonCode),
     /// The body returned an error.
     #[error("the application's message was truncated")]
     Body(E),
@@ -114,14 +115,14 @@ pub enum MessageWriteError<E> {
 
 impl<E> MessageWriteError<E> {
     /// The stable reason for logs and metrics.
-    pub fn reason(&self) -> &'static str {
+    pub fn reason(&self) -> ReasonCode {
         match self {
             Self::Stopped(code) => {
-                CloseCode::from_code(*code).map_or("stream-reset", CloseCode::reason)
+                CloseCode::from_code(*code).map_or(ReasonCode::StreamReset, CloseCode::reason)
             }
-            Self::ConnectionLost(reason) => reason,
-            Self::Body(_) => CloseCode::TcpReset.reason(),
-            Self::Head(_) => CloseCode::ProtocolViolation.reason(),
+            Self::ConnectionLost(reason) => *reason,
+            Self::Body(_) => ReasonCode::TcpReset,
+            Self::Head(_) => ReasonCode::ProtocolViolation,
         }
     }
 }
@@ -131,7 +132,7 @@ impl<E> From<WriteError> for MessageWriteError<E> {
         match error {
             WriteError::Stopped(code) => Self::Stopped(code.into_inner()),
             WriteError::ConnectionLost(error) => Self::ConnectionLost(close_reason(&error)),
-            _ => Self::ConnectionLost("stream-closed"),
+            _ => Self::ConnectionLost(ReasonCode::StreamClosed),
         }
     }
 }

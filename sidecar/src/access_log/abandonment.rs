@@ -1,9 +1,9 @@
 //! Decides whether an HTTP request ended because its caller stopped waiting.
 
 use super::http_fields::HttpLogFields;
+use causeway_model::ReasonCode;
 use causeway_telemetry::FailureReason::{Grpc, Mesh};
 use causeway_telemetry::MissingResponse;
-use causeway_wire::telemetry::{CANCELLED, NO_RESPONSE};
 use std::time::{Duration, Instant};
 
 /// `CANCELLED` and `DEADLINE_EXCEEDED`, with which a gRPC server reacts to the caller's deadline.
@@ -12,7 +12,7 @@ const GRPC_DEADLINE_STATUSES: [u8; 2] = [1, 4];
 /// A request at its end.
 pub(super) struct EndedRequest<'a> {
     pub(super) http: &'a HttpLogFields,
-    pub(super) reason: &'static str,
+    pub(super) reason: ReasonCode,
     pub(super) started: Instant,
     pub(super) duration: Duration,
     pub(super) response_bytes: u64,
@@ -26,12 +26,14 @@ impl EndedRequest<'_> {
             Some(MissingResponse { failure, gave_up_after, is_expected: true })
         };
         if self.is_upload_failure() {
-            return missing(Mesh(CANCELLED), Some(Duration::ZERO));
+            return missing(Mesh(ReasonCode::Cancelled), Some(Duration::ZERO));
         }
         let timeout = || match (wait.step.failure(), self.http.grpc_status) {
-            (NO_RESPONSE, _) if self.is_timeout() && self.reason != "done" => Mesh(self.reason),
-            (NO_RESPONSE, Some(4)) if !self.is_timeout() => Grpc(4),
-            (NO_RESPONSE, _) => Mesh("request-timeout"),
+            (ReasonCode::NoResponse, _) if self.is_timeout() && self.reason != ReasonCode::Done => {
+                Mesh(self.reason)
+            }
+            (ReasonCode::NoResponse, Some(4)) if !self.is_timeout() => Grpc(4),
+            (ReasonCode::NoResponse, _) => Mesh(ReasonCode::RequestTimeout),
             (step, _) => Mesh(step),
         };
         if self.has_reached_deadline() {
@@ -40,23 +42,26 @@ impl EndedRequest<'_> {
         match self.gave_up_after() {
             Some(waited) => missing(Mesh(wait.step.failure()), Some(waited)),
             // the route's timeout
-            None if self.reason == "request-timeout" => missing(timeout(), None),
+            None if self.reason == ReasonCode::RequestTimeout => missing(timeout(), None),
             None => None,
         }
     }
 
     /// Whether this sidecar or the server's ended it for one of `reasons`.
-    fn ended_with(&self, reasons: &[&str]) -> bool {
-        let by_peer = self.http.peer_refusal.as_ref().and_then(|reason| reason.to_str().ok());
-        reasons.contains(&by_peer.unwrap_or(self.reason))
+    fn ended_with(&self, reasons: &[ReasonCode]) -> bool {
+        match &self.http.peer_refusal {
+            Some(by_peer) => by_peer.is_any_of(reasons),
+            None => reasons.contains(&self.reason),
+        }
     }
 
     fn is_timeout(&self) -> bool {
-        self.ended_with(&["request-timeout", "deadline-exceeded"])
+        self.ended_with(&[ReasonCode::RequestTimeout, ReasonCode::DeadlineExceeded])
     }
 
     fn is_dropped(&self) -> bool {
-        self.ended_with(&["cut-short", "tcp-reset"]) && !self.http.is_aborted_by_server
+        self.ended_with(&[ReasonCode::CutShort, ReasonCode::TcpReset])
+            && !self.http.is_aborted_by_server
             || self.is_reset_by_caller()
     }
 
@@ -67,7 +72,12 @@ impl EndedRequest<'_> {
 
     /// Whether it ended in one of the ways in which applications react to a caller that leaves.
     fn is_broken_off(&self) -> bool {
-        self.is_timeout() || self.ended_with(&["cut-short", "tcp-reset", "upstream-closed"])
+        self.is_timeout()
+            || self.ended_with(&[
+                ReasonCode::CutShort,
+                ReasonCode::TcpReset,
+                ReasonCode::UpstreamClosed,
+            ])
     }
 
     /// Whether the application has sent a response head.

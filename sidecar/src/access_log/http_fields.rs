@@ -2,7 +2,7 @@
 
 use super::request_wait::RequestWait;
 use causeway_http::{HttpRefusal, REASON, RefusingHop, RequestHead, content_length, is_grpc};
-use causeway_model::ServiceName;
+use causeway_model::{MaybeKnown, ReasonCode, ServiceName};
 use http::header::{HOST, REFERER, USER_AGENT};
 use http::uri::{Authority, PathAndQuery};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Version};
@@ -26,7 +26,7 @@ pub(crate) struct HttpLogFields {
     /// The hop that generated the response, if the mesh did.
     pub(super) hop: Option<RefusingHop>,
     /// The reason in a response that the server's sidecar generated (outbound only).
-    pub(super) peer_refusal: Option<HeaderValue>,
+    pub(super) peer_refusal: Option<MaybeKnown<ReasonCode>>,
     /// Time until the last attempt was sent to the peer or the application.
     pub(super) sent_after: Option<Duration>,
     /// Time until the response head.
@@ -69,7 +69,8 @@ impl HttpLogFields {
         self.wait.length = if self.method == Method::HEAD { None } else { content_length(headers) };
         self.grpc_status = if self.is_grpc { grpc_status(headers) } else { None };
         let may_be_refusal = !status.is_success() || self.grpc_status.is_some();
-        self.peer_refusal = if may_be_refusal { headers.get(REASON).cloned() } else { None };
+        let reason = if may_be_refusal { headers.get(REASON) } else { None };
+        self.peer_refusal = reason.map(|reason| reason.to_str().unwrap_or_default().into());
     }
 
     /// Records a response that the mesh generated.

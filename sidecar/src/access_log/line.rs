@@ -73,7 +73,7 @@ impl AccessLogEntry {
             datagrams.from_mesh = self.datagrams.map(|[_, from_mesh, _]| from_mesh),
             datagrams.dropped = self.datagrams.map(|[_, _, dropped]| dropped),
             duration_ms = millis(duration),
-            reason = self.reason,
+            reason = self.reason.as_str(),
             detail = (!self.detail.is_empty()).then_some(self.detail.as_str()),
             dry_run = self.dry_run.get().map(|text| &**text),
             grpc.status = self.http.as_ref().and_then(|http| http.grpc_status),

@@ -4,12 +4,11 @@ use super::abandonment::EndedRequest;
 use super::{AccessLogEntry, AttemptRole, LogEntryKind};
 use crate::metrics::TrafficDirection;
 use causeway_http::RefusingHop;
-use causeway_model::{ClusterId, Protocol, WorkloadId};
+use causeway_model::{ClusterId, Protocol, ReasonCode, WorkloadId};
 use causeway_telemetry::{
     FailureReason, MissingResponse, TrafficKind, TrafficParties, TrafficRecord,
 };
-use causeway_wire::CloseCode;
-use causeway_wire::telemetry::{CANCELLED, NO_RESPONSE, ObservedBy};
+use causeway_wire::telemetry::ObservedBy;
 use std::time::Duration;
 
 impl AccessLogEntry {
@@ -19,7 +18,7 @@ impl AccessLogEntry {
         match self.direction {
             TrafficDirection::Inbound => self.is_served,
             TrafficDirection::Outbound => {
-                self.connect_time.is_some() || self.reason != CloseCode::ServiceUnknown.reason()
+                self.connect_time.is_some() || self.reason != ReasonCode::ServiceUnknown
             }
         }
     }
@@ -78,9 +77,9 @@ impl AccessLogEntry {
             path: http.map(|http| http.path.as_str()).or(outside.map(|(host, _)| host)),
             status: http.and_then(|http| http.status_code()),
             grpc_status: http.and_then(|http| http.grpc_status),
-            reason: if is_reset_by_caller { "cut-short" } else { self.reason },
+            reason: if is_reset_by_caller { ReasonCode::CutShort } else { self.reason },
             detail: &self.detail,
-            peer_refusal: http.and_then(|http| http.peer_refusal.as_ref()?.to_str().ok()),
+            peer_refusal: http.and_then(|http| http.peer_refusal.as_ref()?.known()),
             is_aborted_by_server: http
                 .map_or(self.is_reset_by_server, |http| http.is_aborted_by_server),
             missing: self.missing_response(duration),
@@ -124,7 +123,8 @@ impl AccessLogEntry {
         if let Some(request) = self.as_request(duration) {
             return request.missing_response();
         }
-        let is_closed = matches!(self.reason, "done" | "tcp-reset") && !self.is_reset_by_server;
+        let is_closed = matches!(self.reason, ReasonCode::Done | ReasonCode::TcpReset)
+            && !self.is_reset_by_server;
         if !is_closed || !self.is_relayed_tcp() {
             return None;
         }
@@ -143,11 +143,18 @@ impl AccessLogEntry {
         let has_peer = self.peer().is_some() || self.direction == TrafficDirection::Inbound;
         let by_peer = if has_peer { RefusingHop::Server } else { RefusingHop::Client };
         match reason {
-            CANCELLED => "client",
-            NO_RESPONSE => "application",
-            "timed-out" | "connect-timeout" | "no-gateway" | "silent" => "network",
-            "tcp-reset" | "request-timeout" | "deadline-exceeded" if has_peer => "application",
-            _ if reason.starts_with("upstream-") => "application",
+            ReasonCode::Cancelled => "client",
+            ReasonCode::NoResponse => "application",
+            ReasonCode::TimedOut
+            | ReasonCode::ConnectTimeout
+            | ReasonCode::NoGateway
+            | ReasonCode::Silent => "network",
+            ReasonCode::TcpReset | ReasonCode::RequestTimeout | ReasonCode::DeadlineExceeded
+                if has_peer =>
+            {
+                "application"
+            }
+            _ if reason.is_upstream_failure() => "application",
             _ => self.http.as_ref().and_then(|http| http.hop).unwrap_or(by_peer).as_str(),
         }
     }

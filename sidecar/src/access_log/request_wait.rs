@@ -2,9 +2,8 @@
 
 use crate::peer::PeerConnection;
 use causeway_http::BodyProgress;
+use causeway_model::ReasonCode;
 use causeway_telemetry::WaitingGuard;
-use causeway_wire::CloseCode;
-use causeway_wire::telemetry::NO_RESPONSE;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
@@ -15,7 +14,7 @@ pub(crate) type CallerExit = Arc<OnceLock<Instant>>;
 #[derive(Clone, Debug, Default)]
 pub(crate) enum AwaitedStep {
     /// One in this sidecar, with the failure that it ends in if it takes too long.
-    Local(&'static str),
+    Local(ReasonCode),
     /// The reply of a peer, from which this many packets had arrived when the request was sent.
     Acceptance(Weak<PeerConnection>, u64),
     /// The response of that peer's application.
@@ -27,18 +26,18 @@ pub(crate) enum AwaitedStep {
 
 impl AwaitedStep {
     /// The failure of a request whose caller cannot wait any longer.
-    pub(super) fn failure(&self) -> &'static str {
+    pub(super) fn failure(&self) -> ReasonCode {
         match self {
-            Self::Local(reason) => reason,
+            Self::Local(reason) => *reason,
             Self::Acceptance(peer, before) => match peer.upgrade() {
                 // the peer is there, so it is connecting to its application
-                Some(peer) if peer.received() != *before => CloseCode::UpstreamTimeout.reason(),
-                _ => "connect-timeout",
+                Some(peer) if peer.received() != *before => ReasonCode::UpstreamTimeout,
+                _ => ReasonCode::ConnectTimeout,
             },
             Self::PeerResponse(peer) if peer.upgrade().is_some_and(|peer| peer.is_suspect()) => {
-                "silent"
+                ReasonCode::Silent
             }
-            Self::PeerResponse(_) | Self::Response => NO_RESPONSE,
+            Self::PeerResponse(_) | Self::Response => ReasonCode::NoResponse,
         }
     }
 }

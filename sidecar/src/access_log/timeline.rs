@@ -1,7 +1,7 @@
 //! When each side of a TCP connection last sent and closed, which shows who was waiting at its end.
 
+use causeway_model::ReasonCode;
 use causeway_telemetry::{DEFAULT_PATIENCE, FailureReason, MissingResponse};
-use causeway_wire::telemetry::NO_RESPONSE;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
@@ -76,7 +76,7 @@ impl ConnectionTimeline {
         let asked = self.caller_sent.get();
         let answered = self.server_sent.get();
         if self.has_server_closed_first.load(Relaxed) {
-            let failure = FailureReason::Mesh("upstream-closed");
+            let failure = FailureReason::Mesh(ReasonCode::UpstreamClosed);
             return (asked.is_some() && answered.is_none()).then_some(MissingResponse {
                 failure,
                 gave_up_after: None,
@@ -96,7 +96,7 @@ impl ConnectionTimeline {
             (Some(_), Some(_)) if asked > answered && is_stuck && has_waited => true,
             _ => return None,
         };
-        let failure = FailureReason::Mesh(NO_RESPONSE);
+        let failure = FailureReason::Mesh(ReasonCode::NoResponse);
         Some(MissingResponse { failure, gave_up_after: Some(waited), is_expected })
     }
 }

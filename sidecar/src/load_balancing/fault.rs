@@ -1,8 +1,8 @@
 //! Decides whether a failure is the endpoint's fault or the network path's.
 
-use crate::peer::TIMED_OUT;
 use crate::quic_stream::RelayEnd;
 use causeway_balance::EndpointFault;
+use causeway_model::ReasonCode;
 use causeway_wire::CloseCode;
 
 /// The endpoint's fault when a relay ended with `end` before the endpoint's first byte.
@@ -20,7 +20,7 @@ pub(crate) fn relay_end_fault(end: RelayEnd) -> Option<EndpointFault> {
 }
 
 /// The endpoint's fault if its connection failed or closed for `reason`.
-pub(crate) fn connection_fault(reason: &str) -> Option<EndpointFault> {
+pub(crate) fn connection_fault(reason: ReasonCode) -> Option<EndpointFault> {
     match CloseCode::from_reason(reason) {
         // the connection was replaced, or this side closed it
         Some(
@@ -36,7 +36,7 @@ pub(crate) fn connection_fault(reason: &str) -> Option<EndpointFault> {
         ) => Some(EndpointFault::Refused),
         Some(_) => Some(EndpointFault::Broken),
         // assume that a timeout is caused by the path
-        None if reason == TIMED_OUT => None,
+        None if reason == ReasonCode::TimedOut => None,
         None => Some(EndpointFault::Broken),
     }
 }
@@ -51,7 +51,7 @@ mod tests {
         OutboundError::Refused { endpoint: "x".into(), code: code.code().into() }
     }
 
-    fn lost(reason: &'static str) -> OutboundError {
+    fn lost(reason: ReasonCode) -> OutboundError {
         OutboundError::Connection { endpoint: "x".into(), reason, text: String::new() }
     }
 
@@ -61,8 +61,8 @@ mod tests {
             refused(CloseCode::Denied),
             refused(CloseCode::DeadlineExceeded),
             refused(CloseCode::ProtocolViolation),
-            lost("timed-out"),
-            lost("superseded"),
+            lost(ReasonCode::TimedOut),
+            lost(ReasonCode::Superseded),
             OutboundError::Unresponsive { endpoint: "x".into() },
             OutboundError::StreamLimit { endpoint: "x".into() },
             OutboundError::Timeout { what: "x", limit: Duration::ZERO },
@@ -74,7 +74,7 @@ mod tests {
         for end in [
             RelayEnd::Done,
             RelayEnd::TcpReset,
-            RelayEnd::Connection("timed-out"),
+            RelayEnd::Connection(ReasonCode::TimedOut),
             RelayEnd::Stream(39),
             RelayEnd::Stream(1 << 40),
         ] {
@@ -87,12 +87,15 @@ mod tests {
         for code in [CloseCode::UpstreamRefused, CloseCode::Draining, CloseCode::PortUnknown] {
             assert_eq!(endpoint_fault(&refused(code)), Some(EndpointFault::Refused));
         }
-        assert_eq!(endpoint_fault(&lost("going-away")), Some(EndpointFault::Refused));
-        assert_eq!(endpoint_fault(&lost("protocol-violation")), Some(EndpointFault::Broken));
-        assert_eq!(endpoint_fault(&lost("stream-closed")), Some(EndpointFault::Broken));
+        assert_eq!(endpoint_fault(&lost(ReasonCode::GoingAway)), Some(EndpointFault::Refused));
+        assert_eq!(
+            endpoint_fault(&lost(ReasonCode::ProtocolViolation)),
+            Some(EndpointFault::Broken)
+        );
+        assert_eq!(endpoint_fault(&lost(ReasonCode::StreamClosed)), Some(EndpointFault::Broken));
         assert_eq!(relay_end_fault(RelayEnd::Stream(32)), Some(EndpointFault::Broken));
         assert_eq!(
-            relay_end_fault(RelayEnd::Connection("going-away")),
+            relay_end_fault(RelayEnd::Connection(ReasonCode::GoingAway)),
             Some(EndpointFault::Broken)
         );
     }

@@ -5,8 +5,8 @@ use super::port_balancer::PortBalancer;
 use crate::peer::PeerTarget;
 use crate::quic_stream::RelayEnd;
 use causeway_balance::{BalancerChoice, EndpointCandidate, EndpointFault};
+use causeway_model::ReasonCode;
 use causeway_telemetry::FailureReason;
-use causeway_wire::telemetry::is_response_timeout;
 use std::fmt;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
@@ -117,10 +117,12 @@ impl EndpointPick {
     pub(crate) fn record_outcome(&self, failure: Option<FailureReason>, is_complete: bool) {
         match failure {
             _ if self.failed.load(Relaxed) => {}
-            Some(FailureReason::Mesh("tcp-reset" | "upstream-closed" | "upstream-invalid")) => {
+            Some(FailureReason::Mesh(
+                ReasonCode::TcpReset | ReasonCode::UpstreamClosed | ReasonCode::UpstreamInvalid,
+            )) => {
                 self.record_failure(EndpointFault::Broken);
             }
-            Some(failure) if is_response_timeout(&failure.to_string()) => {
+            Some(failure) if failure.is_response_timeout() => {
                 self.record_wait();
                 self.record_failure(EndpointFault::Hung);
             }

@@ -4,7 +4,7 @@ use super::*;
 use crate::load_balancing::pick::{ByteCounting, EndpointPick};
 use crate::outbound::OutboundError;
 use causeway_balance::EndpointCandidate;
-use causeway_model::{Locality, PortKey, WorkloadId};
+use causeway_model::{Locality, PortKey, ReasonCode, WorkloadId};
 
 fn cluster(id: u32) -> ClusterId {
     ClusterId::new(id).unwrap()
@@ -102,9 +102,9 @@ fn timeouts_while_a_cluster_is_suspect_eject_nothing() {
         balances.record_unresponsive(cluster(2), &silence()),
         SuspicionOutcome::NewlySuspected
     );
-    balances.record_connect_failure(target(2, 1), TIMED_OUT, began, &silence());
+    balances.record_connect_failure(target(2, 1), ReasonCode::TimedOut, began, &silence());
     balances.record_activity(cluster(2), None);
-    balances.record_connect_failure(target(2, 2), TIMED_OUT, began, &silence());
+    balances.record_connect_failure(target(2, 2), ReasonCode::TimedOut, began, &silence());
     assert_eq!(line.ejected(), 0);
 }
 
@@ -115,7 +115,7 @@ fn a_target_that_the_gateway_picks_is_never_ejected() {
     let line = line(&balances, 80, &[any, target(2, 2)]);
     let refused = OutboundError::Connection {
         endpoint: "x".into(),
-        reason: "going-away",
+        reason: ReasonCode::GoingAway,
         text: String::new(),
     };
     for _ in 0..10 {

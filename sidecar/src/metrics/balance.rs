@@ -1,7 +1,7 @@
 //! Load balancing metrics.
 
 use super::SingleLabelFamily;
-use causeway_model::{PortKey, ServiceName};
+use causeway_model::{PortKey, ReasonCode, ServiceName};
 use causeway_runtime::metric_set;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -53,8 +53,8 @@ impl BalanceMetrics {
     }
 
     /// Counts a retry after an attempt that failed with `reason`.
-    pub(crate) fn record_retry(&self, reason: &'static str) {
-        self.retries.get_or_create(&[("reason", reason)]).inc();
+    pub(crate) fn record_retry(&self, reason: ReasonCode) {
+        self.retries.get_or_create(&[("reason", reason.as_str())]).inc();
     }
 
     pub(crate) fn for_port(&self, service: &ServiceName, port: PortKey) -> PortBalancerMetrics {

@@ -1,21 +1,24 @@
 //! Keeps the ports of an ingress as a platform's controller has configured them.
 //!
-//! For a backend outside the mesh, the only endpoint is the ingress itself, whose inbound proxy
-//! connects to the servers. Access policies, retries and mirrors thus work as for other backends.
+//! For a backend outside the mesh, the only endpoint is the ingress itself. Its streams reach the
+//! inbound proxy in memory, which connects to the servers. Access policies, retries and mirrors
+//! thus work as for other backends.
 
 use super::{ConnectionProxy, IngressListener};
 use crate::config::{IngressProtocol, IngressSettings};
 use crate::ingress::{AssignedConfiguration, HostTable, HostTarget, IngressLimits, IngressPort};
 use crate::names::{ServiceDirectory, SubscribedService};
-use crate::routing::OutboundRoute;
 use crate::socket_ownership::ListenerTasks;
 use arc_swap::ArcSwap;
 use causeway_control::ControlClient;
-use causeway_model::{PortKey, Protocol, ServiceName, ServicePort, SpiffeRole, VipName};
+use causeway_model::{
+    Defaults, Epoch, Health, Protocol, ReasonCode, ServiceName, ServicePort, SpiffeRole, VipName,
+};
 use causeway_policy::InboundPolicy;
 use causeway_runtime::{BindError, ReadyGuard, all_addresses, bind_tcp};
+use causeway_wire::Cid;
 use causeway_wire::telemetry::{SidecarProblem, bounded_text};
-use causeway_wire::view::{Offer, ServiceView};
+use causeway_wire::view::{EndpointView, Offer, ServiceView};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -27,7 +30,6 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// How often ports are retried and certificates checked. A removed backend stays for this long.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-const PROBLEM: &str = "ingress-listener";
 
 type ServersByPort = BTreeMap<(ServiceName, u16), Vec<SocketAddr>>;
 type OpenPorts = BTreeMap<u16, (Arc<IngressPort>, DropGuard)>;
@@ -61,7 +63,7 @@ impl AssignedIngress {
         let mut ports = OpenPorts::new();
         let mut servers = ServersByPort::new();
         let mut errors = Vec::new();
-        let mut endpoint = None;
+        let mut defaults = Defaults::default();
         updates.mark_changed();
         loop {
             let has_changed = timeout(CHECK_INTERVAL, updates.changed()).await.is_ok();
@@ -81,17 +83,14 @@ impl AssignedIngress {
             drop(timeout(CHECK_INTERVAL, self.policy.clone().wait_for(is_compiled)).await);
             servers.extend(outside.clone());
             (self.set_servers)(&servers);
-            let has_new_keys =
-                std::mem::replace(&mut endpoint, self.control.own_endpoint()) != endpoint;
-            if has_changed || has_new_keys || !errors.is_empty() {
-                let subscribe = |to: &VipName| {
-                    self.own_view(&to.service, &outside)
-                        .unwrap_or_else(|| self.services.subscribe(to))
-                };
+
+            let defaults_before =
+                std::mem::replace(&mut defaults, *self.control.defaults().borrow());
+            if has_changed || defaults != defaults_before || !errors.is_empty() {
+                let subscribe = |to: &VipName| self.subscribe(to, &outside, defaults);
                 errors = self.open(&mut ports, config.compile(&name, &subscribe));
             }
             ready.take_if(|_| errors.is_empty());
-            self.stay_connected(&outside);
             self.report(errors.iter().map(ToString::to_string).chain(config.problems()));
         }
     }
@@ -141,6 +140,23 @@ impl AssignedIngress {
         Ok(())
     }
 
+    fn subscribe(
+        &self,
+        to: &VipName,
+        outside: &ServersByPort,
+        defaults: Defaults,
+    ) -> SubscribedService {
+        let Some(own) = self.own_view(&to.service, outside) else {
+            return self.services.subscribe(to);
+        };
+        if defaults < Defaults::V0_3 {
+            return own;
+        }
+        // only for the backend's routes, whose per-client limits the inbound proxy applies
+        let routes = self.services.subscribe(to);
+        SubscribedService { view: own.view, guard: Box::new((own.guard, routes)) }
+    }
+
     /// The view of `service`, if it is among the backends `outside` the mesh.
     fn own_view(
         &self,
@@ -150,6 +166,14 @@ impl AssignedIngress {
         let ports = outside.range((service.clone(), 0)..=(service.clone(), u16::MAX));
         let ports = ports.map(|(&(_, port), _)| ServicePort { port, protocol: Protocol::Tcp });
         let ports = Some(Vec::from_iter(ports)).filter(|ports| !ports.is_empty())?;
+        let endpoint = EndpointView {
+            instance: self.control.workload(),
+            // never dialed
+            cid: Cid::endpoint(self.control.cluster().id, Epoch(0), 0, 0),
+            locality: self.control.locality(),
+            weight: 1,
+            health: Health::Healthy,
+        };
         let offer = Offer {
             cluster: self.control.cluster(),
             handle: None,
@@ -158,7 +182,7 @@ impl AssignedIngress {
             healthy: 1,
             total: 1,
             stale_for: None,
-            endpoints: vec![self.control.own_endpoint()?],
+            endpoints: vec![endpoint],
             evacuated: Default::default(),
         };
         let view = ServiceView { name: service.clone(), offers: vec![offer] };
@@ -166,22 +190,17 @@ impl AssignedIngress {
         Some(SubscribedService { view, guard: Box::new(sender) })
     }
 
-    /// Keeps a connection to the ingress itself, because the first one needs a gateway.
-    fn stay_connected(&self, outside: &ServersByPort) {
-        let Some((service, port)) = outside.keys().next() else { return };
-        let Some(own) = self.own_view(service, outside) else { return };
-        let route = OutboundRoute::new(service.clone(), PortKey::tcp(*port), own.view);
-        let preconnector = Arc::clone(&self.proxy.preconnector);
-        self.runtime.data.spawn(async move { preconnector.keep_open(&route) });
-    }
-
     fn report(&self, texts: impl Iterator<Item = String>) {
         let problem = |text: String| SidecarProblem {
-            reason: PROBLEM.to_owned(),
+            reason: ReasonCode::IngressListener.into(),
             service: None,
             text: bounded_text(&text),
         };
-        self.proxy.admission.metrics.traffic.set_problems(PROBLEM, texts.map(problem).collect());
+        self.proxy
+            .admission
+            .metrics
+            .traffic
+            .set_problems(ReasonCode::IngressListener, texts.map(problem).collect());
     }
 }
 

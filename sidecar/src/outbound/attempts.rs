@@ -2,9 +2,9 @@
 
 use super::error::{OpenAttemptError, OutboundError, endpoint_fault};
 use crate::load_balancing::PortBalancer;
-use crate::peer::{PeerTarget, TIMED_OUT};
+use crate::peer::PeerTarget;
 use causeway_balance::EndpointFault;
-use causeway_model::ClusterId;
+use causeway_model::{Backoff, ClusterId, ReasonCode};
 use causeway_wire::CloseCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,8 +13,8 @@ use tokio::time::Instant;
 /// How long a connection waits for a service that is unknown or has no endpoint.
 pub(super) const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Delay before retrying endpoints whose application was down. Doubles each round.
-pub(super) const ROUND_BACKOFF: Duration = Duration::from_millis(50);
+/// Delay before retrying endpoints whose application was down. The connect deadline limits it.
+pub(super) const ROUND_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::MAX);
 
 /// The result of a round of failed attempts.
 pub(super) struct FailedAttempts {
@@ -73,8 +73,13 @@ impl AttemptRound {
         OpenAttemptError { failure, retryable }: OpenAttemptError,
     ) -> Result<(), FailedAttempts> {
         if !retryable {
+            tracing::debug!(
+                reason = %failure.reason(), %failure,
+                "the attempt failed, and must not be repeated on another endpoint"
+            );
             return Err(FailedAttempts { failure, all_absent: false });
         }
+        tracing::debug!(reason = %failure.reason(), %failure, "the attempt failed");
         let is_lost = matches!(failure, OutboundError::Connection { .. });
         self.unreached.extend((is_lost || is_unreachable(&failure)).then(|| target.cluster()));
         self.all_absent &= is_application_absent(&failure);
@@ -143,7 +148,7 @@ pub(super) fn is_unreachable(failure: &OutboundError) -> bool {
         failure,
         OutboundError::Timeout { .. }
             | OutboundError::Unresponsive { .. }
-            | OutboundError::Connection { reason: TIMED_OUT, .. }
+            | OutboundError::Connection { reason: ReasonCode::TimedOut, .. }
     )
 }
 

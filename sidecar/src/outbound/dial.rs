@@ -9,11 +9,11 @@ use super::sessions::{ResumableSession, ResumableSessions};
 use crate::metrics::SidecarMetrics;
 use crate::peer::hello::DataHelloError;
 use crate::peer::{
-    LocalClose, MeshMembership, PeerConnection, PeerTarget, SpareWindows, TIMED_OUT, TrustGuard,
-    hello, valid_until,
+    LocalClose, MeshMembership, PeerConnection, PeerTarget, SpareWindows, TrustGuard, hello,
+    valid_until,
 };
 use causeway_identity::{MAX_CLOCK_SKEW, ServerRule, Svid, client_config, with_resumption};
-use causeway_model::{ServiceName, SpiffeId, TrustDomain};
+use causeway_model::{ReasonCode, ServiceName, SpiffeId, TrustDomain};
 use causeway_runtime::Tasks;
 use causeway_transport::{
     Connecting, Connection, ConnectionError, ConnectionKind, OverlayDestination, OverlayEndpoint,
@@ -150,7 +150,14 @@ impl PeerConnector {
     fn resumable_session(&self, dial: &DialPlan) -> Option<ResumableSession> {
         let PeerTarget::Endpoint(cluster, instance) = dial.target else { return None };
         let session = self.sessions.take(cluster, instance, &self.membership.svid.current())?;
-        let is_trusted = self.membership.bundles.peer_trust(&session.chain).is_ok();
+        let is_trusted = self
+            .membership
+            .bundles
+            .peer_trust(&session.chain)
+            .inspect_err(|error| {
+                tracing::debug!(%error, "not resuming the TLS session");
+            })
+            .is_ok();
         (is_trusted && dial.identities.contains(&session.identity)).then_some(session)
     }
 
@@ -258,6 +265,7 @@ impl PeerConnector {
         {
             Ok(early) => early,
             Err(connecting) => {
+                tracing::debug!("no session ticket: making a full handshake");
                 return self
                     .exchange_hellos(dial, anew(within(dial, limit, connecting).await?), on_early)
                     .await;
@@ -285,6 +293,7 @@ impl PeerConnector {
         if !is_accepted
             .inspect_err(|_| close(&connection, CloseCode::HelloTimeout, "the handshake failed"))?
         {
+            tracing::debug!("the peer rejected the early data");
             // the stream numbers start again, so the early streams must not be used any more
             peer.set_suspect(true);
             drop(stream);
@@ -309,6 +318,7 @@ impl PeerConnector {
         let is_accepted = match timeout(expected.max(MIN_RESUME_TIMEOUT), &mut handshake).await {
             Ok(is_accepted) => is_accepted,
             Err(_) => {
+                tracing::debug!("the resumed handshake is overdue");
                 peer.set_suspect(true);
                 handshake.await
             }
@@ -364,7 +374,7 @@ impl PeerConnector {
     }
 }
 
-fn connection_error(dial: &DialPlan, reason: &'static str, text: String) -> OutboundError {
+fn connection_error(dial: &DialPlan, reason: ReasonCode, text: String) -> OutboundError {
     OutboundError::Connection { endpoint: dial.to_string(), reason, text }
 }
 
@@ -374,7 +384,8 @@ async fn within<T>(
     limit: Duration,
     handshake: impl Future<Output = Result<T, ConnectionError>>,
 ) -> Result<T, OutboundError> {
-    let timed_out = |_| connection_error(dial, TIMED_OUT, format!("no handshake within {limit:?}"));
+    let timed_out =
+        |_| connection_error(dial, ReasonCode::TimedOut, format!("no handshake within {limit:?}"));
     let ended = timeout(limit, handshake).await.map_err(timed_out)?;
     ended.map_err(|error| connection_error(dial, close_reason(&error), close_reason_text(&error)))
 }

@@ -2,10 +2,10 @@
 
 use crate::descriptors::DescriptorLimitError;
 use crate::load_balancing::connection_fault;
-use crate::peer::PeerConnection;
+use crate::peer::StreamPeer;
 use crate::routing::BackendLimitError;
 use causeway_balance::EndpointFault;
-use causeway_model::{ServiceName, SpiffeId};
+use causeway_model::{ReasonCode, ServiceName, SpiffeId};
 use causeway_wire::CloseCode;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -64,7 +64,7 @@ pub(crate) enum OutboundError {
         /// The peer.
         endpoint: String,
         /// The stable reason.
-        reason: &'static str,
+        reason: ReasonCode,
         /// What happened.
         text: String,
     },
@@ -221,35 +221,35 @@ fn refusal_text(code: u64) -> String {
 
 impl OutboundError {
     /// The stable reason for logs and metrics; the close code's reason where one applies.
-    pub(crate) fn reason(&self) -> &'static str {
+    pub(crate) fn reason(&self) -> ReasonCode {
         match self {
-            Self::ServiceUnknown { .. } => CloseCode::ServiceUnknown.reason(),
-            Self::PortUnknown { .. } => CloseCode::PortUnknown.reason(),
-            Self::NoEndpoint { .. } => "no-endpoint",
-            Self::NoGateway { .. } => "no-gateway",
-            Self::WrongIdentity { .. } => CloseCode::WrongIdentity.reason(),
-            Self::Connection { reason, .. } => reason,
+            Self::ServiceUnknown { .. } => ReasonCode::ServiceUnknown,
+            Self::PortUnknown { .. } => ReasonCode::PortUnknown,
+            Self::NoEndpoint { .. } => ReasonCode::NoEndpoint,
+            Self::NoGateway { .. } => ReasonCode::NoGateway,
+            Self::WrongIdentity { .. } => ReasonCode::WrongIdentity,
+            Self::Connection { reason, .. } => *reason,
             Self::Refused { code, .. } => {
-                CloseCode::from_code(*code).map_or("refused", CloseCode::reason)
+                CloseCode::from_code(*code).map_or(ReasonCode::Refused, CloseCode::reason)
             }
             Self::Undelivered { code, .. } => code.reason(),
-            Self::ResetStream { .. } => "upstream-closed",
-            Self::Unresponsive { .. } => "silent",
-            Self::NotCaptured { .. } => "not-captured",
-            Self::VipUnknown { .. } => "vip-unknown",
-            Self::VipUnavailable { .. } => "vip-unavailable",
-            Self::AddressUnresolved { .. } => "address-unresolved",
-            Self::EgressDenied { .. } => CloseCode::Denied.reason(),
-            Self::OutsideMesh { .. } => "outside-mesh",
-            Self::OutsideDenied(_) => "egress-denied",
-            Self::NeedsAuthorization => crate::external_auth::AUTH_DENIED,
-            Self::OutsideUnreachable { .. } => "outside-unreachable",
-            Self::Timeout { .. } => "connect-timeout",
-            Self::RequestTimeout { .. } => "request-timeout",
+            Self::ResetStream { .. } => ReasonCode::UpstreamClosed,
+            Self::Unresponsive { .. } => ReasonCode::Silent,
+            Self::NotCaptured { .. } => ReasonCode::NotCaptured,
+            Self::VipUnknown { .. } => ReasonCode::VipUnknown,
+            Self::VipUnavailable { .. } => ReasonCode::VipUnavailable,
+            Self::AddressUnresolved { .. } => ReasonCode::AddressUnresolved,
+            Self::EgressDenied { .. } => ReasonCode::Denied,
+            Self::OutsideMesh { .. } => ReasonCode::OutsideMesh,
+            Self::OutsideDenied(_) => ReasonCode::EgressDenied,
+            Self::NeedsAuthorization => ReasonCode::AuthDenied,
+            Self::OutsideUnreachable { .. } => ReasonCode::OutsideUnreachable,
+            Self::Timeout { .. } => ReasonCode::ConnectTimeout,
+            Self::RequestTimeout { .. } => ReasonCode::RequestTimeout,
             Self::BackendLimit(closed) => closed.reason(),
-            Self::Descriptors(_) => DescriptorLimitError::REASON,
-            Self::ClientGone => CloseCode::TcpReset.reason(),
-            Self::StreamLimit { .. } | Self::Overloaded { .. } => CloseCode::Overloaded.reason(),
+            Self::Descriptors(_) => ReasonCode::NoDescriptors,
+            Self::ClientGone => ReasonCode::TcpReset,
+            Self::StreamLimit { .. } | Self::Overloaded { .. } => ReasonCode::Overloaded,
         }
     }
 }
@@ -284,8 +284,8 @@ pub(crate) fn client_gone() -> OpenAttemptError {
 }
 
 pub(crate) fn connection_lost(
-    peer: &PeerConnection,
-    reason: &'static str,
+    peer: &StreamPeer,
+    reason: ReasonCode,
     text: String,
 ) -> OutboundError {
     let (reason, text) = match peer.local_close() {
@@ -295,7 +295,7 @@ pub(crate) fn connection_lost(
     OutboundError::Connection { endpoint: peer.to_string(), reason, text }
 }
 
-pub(super) fn unresponsive(peer: &PeerConnection) -> OpenAttemptError {
+pub(super) fn unresponsive(peer: &impl ToString) -> OpenAttemptError {
     OpenAttemptError {
         failure: OutboundError::Unresponsive { endpoint: peer.to_string() },
         retryable: true,
@@ -315,7 +315,7 @@ pub(crate) fn endpoint_fault(failure: &OutboundError) -> Option<EndpointFault> {
             (is_retryable_refusal(*code) && !ours).then_some(EndpointFault::Refused)
         }
         OutboundError::WrongIdentity { .. } => Some(EndpointFault::Refused),
-        OutboundError::Connection { reason, .. } => connection_fault(reason),
+        OutboundError::Connection { reason, .. } => connection_fault(*reason),
         _ => None,
     }
 }

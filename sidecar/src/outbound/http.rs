@@ -23,22 +23,24 @@ pub(super) use error_response::refuse_with_response;
 
 use super::OutboundAdmission;
 use super::open_stream::StreamConnector;
-use super::protocol_detection::{declared_protocol, is_http2};
+use super::protocol_detection::declared_protocol;
 use crate::access_log::{AccessLogEntry, HttpLogFields};
 use crate::config::BalanceConfig;
+use crate::first_bytes::is_http2;
 use crate::ingress::AssignedRoutes;
 use crate::local_response::{ErrorFormat, LocalResponse};
 use crate::metrics::TrafficDirection;
 use crate::routing::{OutboundRoute, OutboundRouting, RoutedRequest};
 use crate::wake_filter::poll_when_woken;
 use causeway_http::{
-    AppBody, HEDGED, Http2Limits, HttpRefusal, MeshBody, PendingUpgrade, ReasonPhrase, RefusingHop,
-    RequestHead, SESSION, is_denied, is_grpc, join_cookies, serve_http1, serve_http2,
+    AppBody, CLOSED, HEDGED, Http2Limits, HttpRefusal, MeshBody, PendingUpgrade, ReasonPhrase,
+    RefusingHop, RequestHead, SESSION, WithholdResponse, is_denied, is_grpc, join_cookies,
+    serve_http1, serve_http2,
 };
-use causeway_model::{Protocol, SpiffeId, WorkloadId};
+use causeway_model::{Protocol, ReasonCode, SpiffeId, WorkloadId};
 use causeway_policy::route::{Deadline, time_left};
+use causeway_runtime::InSpan;
 use causeway_runtime::clock::since_epoch;
-use causeway_wire::CloseCode;
 use client_connection::ClientConnection;
 use error_response::{failure_response, invalid_body_response, read_denial_text, refuse_request};
 use exchange::{HeadWithDeadline, ReceivedResponse, RequestOpener, RequestSender};
@@ -187,7 +189,7 @@ impl RequestProxy {
                     });
                 let error = served.await.err().filter(|error| error.is_library())?;
                 let text = format!("cannot parse a request: {error}");
-                return Some(HttpRefusal { reason: "bad-request", text });
+                return Some(HttpRefusal { reason: ReasonCode::BadRequest, text });
             }
             let tcp = Arc::new(tcp);
             let connection = ClientConnection::default();
@@ -215,6 +217,7 @@ impl RequestProxy {
         let mut access = request_log_entry(&self.admission, self.streams.identity(), &route);
         access.src_addr = from;
         access.record_request(HttpLogFields::from_request(&request), request.headers());
+        let span = access.log_span();
         let format = ErrorFormat::for_request(request.headers());
         let caller_timeout = time_left(request.headers(), since_epoch());
         watch_caller(&mut request, caller_timeout, connection.as_ref(), &mut access);
@@ -242,6 +245,7 @@ impl RequestProxy {
                 &mut route,
                 &mut access,
             ))
+            .in_span(span)
             .await
             {
                 Ok((edited, rule)) => (request, routed) = (edited, Some(rule)),
@@ -270,15 +274,19 @@ impl RequestProxy {
 
         // each of these picks an endpoint, connects and opens a stream with `open_with_retries`
         let received = match (routed, until) {
-            (None, None) => self.unrouted.exchange(opener, &mut route, &mut access).await,
+            (None, None) => {
+                pin!(self.unrouted.exchange(opener, &mut route, &mut access)).in_span(span).await
+            }
             (None, Some(_)) => Box::pin(with_deadline(
                 until,
                 self.unrouted.exchange(opener, &mut route, &mut access),
             ))
+            .in_span(span)
             .await
             .map(|received| received.complete_by(until)),
             (Some(routed), _) => {
                 Box::pin(self.routed.exchange(routed, &method, opener, &mut route, &mut access))
+                    .in_span(span)
                     .await
             }
         };
@@ -296,8 +304,15 @@ impl RequestProxy {
         match received {
             Ok(received) if is_denied(&received.head.headers) => {
                 access.record_response(received.head.status, &received.head.headers);
-                let text = Box::pin(read_denial_text(received)).await;
-                refuse(CloseCode::Denied.reason(), text, access)
+                let text = Box::pin(read_denial_text(received)).in_span(span).await;
+                refuse(ReasonCode::Denied, text, access)
+            }
+            Ok(received) if received.head.headers.contains_key(CLOSED) => {
+                access.record_response(received.head.status, &received.head.headers);
+                let text = "the application was closing its connection, so the client's is closed";
+                let mut response = refuse(ReasonCode::UpstreamClosed, text.to_owned(), access);
+                response.extensions_mut().insert(WithholdResponse);
+                response
             }
             Ok(received) if version != Version::HTTP_2 && received.head.is_tunnel(&method) => {
                 tunnel(received, upgrade, access, self.admission.force_close.clone())
@@ -308,11 +323,11 @@ impl RequestProxy {
             {
                 let text =
                     "the application's response uses a transfer coding, which requires HTTP/1.1";
-                refuse("upstream-invalid", text.to_owned(), access)
+                refuse(ReasonCode::UpstreamInvalid, text.to_owned(), access)
             }
             Ok(mut received) => {
                 // behind the ingress itself, the session has chosen a server outside the mesh
-                let endpoint = Some(received.lease.peer().instance)
+                let endpoint = Some(received.lease.peer().instance())
                     .filter(|instance| *instance != self.instance);
                 if let Some((name, token)) =
                     routed.and_then(|routed| routed.new_session_token(endpoint))
@@ -345,10 +360,10 @@ impl RequestProxy {
         };
         if deadline.remaining(now).is_some_and(|left| left.is_zero()) {
             let text = "the client's deadline expired before the request was sent";
-            return Err(LocalResponse::new("request-timeout", &text));
+            return Err(LocalResponse::new(ReasonCode::RequestTimeout, &text));
         }
         let mut head = RequestHead::of(&mut request)
-            .map_err(|error| LocalResponse::new("bad-request", &error))?;
+            .map_err(|error| LocalResponse::new(ReasonCode::BadRequest, &error))?;
         if head.version == Version::HTTP_10 && head.authority.is_none() {
             // HTTP/1.1 servers reject requests without a host
             head.authority = Authority::try_from(route.service.to_string()).ok();
@@ -366,7 +381,7 @@ impl RequestProxy {
             interim = interim.only_continue();
         }
         let mut opener = RequestOpener::new(&head, request.into_body(), interim, connection)
-            .map_err(|error| LocalResponse::new("head-too-large", &error))?;
+            .map_err(|error| LocalResponse::new(ReasonCode::HeadTooLarge, &error))?;
         let method = head.method.clone();
         opener.set_deadline_head(HeadWithDeadline::new(head, deadline));
         Ok(PreparedRequest { opener, method, until: deadline.at() })

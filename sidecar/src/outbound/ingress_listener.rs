@@ -1,14 +1,14 @@
 //! The pipeline of a connection to an ingress: PROXY protocol, limits, TLS, then HTTP or a relay.
 
-use super::{AcceptedConnection, ConnectionProxy, DetectedProtocol, accept_loop};
+use super::{AcceptedConnection, ConnectionProxy, accept_loop};
 use crate::access_log::AccessLogEntry;
 use crate::config::IngressProtocol;
-use crate::ingress::{
-    ClientSocket, HostTarget, IngressClient, IngressPort, has_http2_preface, peek_server_name,
-    read_proxy_header,
-};
+use crate::first_bytes::{DetectedProtocol, is_http2, peek_server_name};
+use crate::ingress::{ClientSocket, HostTarget, IngressClient, IngressPort, read_proxy_header};
 use crate::wake_filter::poll_when_woken;
 use causeway_http::{HEADER_TIMEOUT, HttpRefusal};
+use causeway_model::ReasonCode;
+use causeway_runtime::InSpan;
 use causeway_runtime::WorkerPlacement;
 use causeway_runtime::workers::allow_moves;
 use futures_util::future::join_all;
@@ -57,9 +57,10 @@ impl IngressListener {
     async fn serve(self: Arc<Self>, accepted: AcceptedConnection, from: SocketAddr) {
         let AcceptedConnection { tcp, mut access, permit } = accepted;
         let force_close = pin!(self.proxy.admission.force_close.cancelled());
+        let span = access.log_span();
         let served = tokio::select! {
             biased;
-            served = self.proxy_connection(tcp, from, permit, &mut access) => served,
+            served = self.proxy_connection(tcp, from, permit, &mut access).in_span(span) => served,
             () = poll_when_woken(force_close) => Ok(()),
         };
         match served {
@@ -94,6 +95,7 @@ impl IngressListener {
                     let route = target.passthrough_route(name)?;
                     access.service = Some((route.service.clone(), route.port.port));
                     let _open = port.limits.requests.acquire(peer.ip())?;
+                    tracing::debug!(name, service = %route, "passing TLS through");
                     let protocol = Some(DetectedProtocol::Opaque);
                     Box::pin(self.proxy.proxy_tcp(&tcp, protocol, &route, access)).await;
                     return Ok(());
@@ -101,7 +103,9 @@ impl IngressListener {
                 Ok(target) => {
                     tls = target.assigned.and_then(|assigned| assigned.tls.clone()).or(tls)
                 }
-                Err(_) if port.hosts.load().targets().any(has_default_certificate) => {}
+                Err(_) if port.hosts.load().targets().any(has_default_certificate) => {
+                    tracing::debug!(name, "no host matches: using the default certificate");
+                }
                 Err(unknown) => return Err(Some(unknown)),
             }
         }
@@ -117,6 +121,7 @@ impl IngressListener {
             _permits: [Some(permit), access.descriptor.take()],
         });
         let (io, version) = Box::pin(by(deadline, handshake(&client, tls))).await?;
+        tracing::debug!(client = %peer, ?version, "serving a client of the ingress");
         Ok(Box::pin(self.proxy.requests.serve_outside(&client, io, version)).await?)
     }
 
@@ -146,7 +151,7 @@ async fn handshake(
             let tls = acceptor.accept(socket).await?;
             (tls.get_ref().1.alpn_protocol() == Some(b"h2"), Either::Left(Box::new(tls)))
         }
-        None => (has_http2_preface(&client.tcp).await?, Either::Right(socket)),
+        None => (is_http2(&client.tcp).await, Either::Right(socket)),
     };
     Ok((io, if is_http2 { Version::HTTP_2 } else { Version::HTTP_11 }))
 }
@@ -156,9 +161,11 @@ async fn by<T>(
     deadline: Instant,
     step: impl Future<Output = io::Result<T>>,
 ) -> Result<T, EarlyEnd> {
-    timeout_at(deadline, step).await.or(Err(None))?.map_err(|error| {
+    let result = timeout_at(deadline, step).await.unwrap_or_else(|late| Err(late.into()));
+    result.map_err(|error| {
+        tracing::debug!(%error, "the client's handshake failed");
         let text = format!("the client's handshake failed: {error}");
         (error.kind() == ErrorKind::InvalidData)
-            .then_some(HttpRefusal { reason: "bad-request", text })
+            .then_some(HttpRefusal { reason: ReasonCode::BadRequest, text })
     })
 }

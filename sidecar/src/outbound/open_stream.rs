@@ -13,18 +13,18 @@ use super::unresponsive_cluster::ClusterFailover;
 use crate::access_log::{AccessLogEntry, AwaitedStep, ByteMeter};
 use crate::load_balancing::ByteCounting;
 use crate::metrics::CompressionMetrics;
-use crate::peer::{PeerConnection, PeerTarget, StreamLease};
+use crate::peer::{PeerTarget, StreamLease, StreamPeer};
 use crate::quic_stream::StreamHalves;
 use crate::routing::OutboundRoute;
 use bytes::Bytes;
 use causeway_balance::EndpointFault;
 use causeway_identity::SvidSource;
-use causeway_model::{Locality, SpiffeId};
+use causeway_model::{Locality, ReasonCode, SpiffeId};
 use causeway_transport::{FrameError, close_reason, close_reason_text, is_admission_refusal};
+use causeway_wire::Message;
 use causeway_wire::data::{
     CompressionStart, DataMessage, REQUEST_ACCEPT_DELAY, StreamAnswer, StreamHeader,
 };
-use causeway_wire::{CloseCode, Message};
 use std::future::pending;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -67,9 +67,9 @@ impl StreamConnector {
         access: &mut AccessLogEntry,
     ) -> Result<O::Opened, OutboundError> {
         let deadline = self.picker.connect_deadline();
-        access.await_step(AwaitedStep::Local("no-endpoint"));
+        access.await_step(AwaitedStep::Local(ReasonCode::NoEndpoint));
         self.picker.wait_for_endpoints(route, deadline).await?;
-        let mut pause = ROUND_BACKOFF;
+        let mut round = 0;
         loop {
             let failure = match Box::pin(self.try_endpoints(opener, route, access, deadline)).await
             {
@@ -77,10 +77,11 @@ impl StreamConnector {
                 ended => return ended.map_err(|failed| failed.failure),
             };
             access.await_step(AwaitedStep::Local(failure.reason()));
+            let pause = ROUND_BACKOFF.delay_after(round);
             if O::UDP || !self.picker.wait_for_next_round(route, pause, deadline).await {
                 return Err(failure);
             }
-            pause *= 2;
+            round += 1;
         }
     }
 
@@ -125,9 +126,9 @@ impl StreamConnector {
         tried: &mut Vec<PeerTarget>,
         route: &OutboundRoute,
         access: &mut AccessLogEntry,
-    ) -> Result<Arc<PeerConnection>, OpenAttemptError> {
+    ) -> Result<StreamPeer, OpenAttemptError> {
         let target = attempt.target;
-        access.await_step(AwaitedStep::Local("connect-timeout"));
+        access.await_step(AwaitedStep::Local(ReasonCode::ConnectTimeout));
         // a gateway may pick another endpoint next time, and a suspect connection may recover or be
         // replaced before the deadline
         let gateway_picks =
@@ -136,10 +137,13 @@ impl StreamConnector {
             tried.push(target);
         }
         let peer = match peer_access {
-            PeerAccess::Connected(peer) => Ok(peer),
-            PeerAccess::Dial(dial, class) => {
-                self.failover.dial(dial, class, early, attempt, route).await
-            }
+            PeerAccess::Connected(peer) => Ok(StreamPeer::Sidecar(peer)),
+            PeerAccess::InProcess(ingress) => Ok(StreamPeer::Ingress(ingress)),
+            PeerAccess::Dial(dial, class) => self
+                .failover
+                .dial(dial, class, early, attempt, route)
+                .await
+                .map(StreamPeer::Sidecar),
         };
         let peer = peer.and_then(|peer| self.check_identity(&peer, route).map(|()| peer));
         let peer = peer.map_err(|failure| {
@@ -152,12 +156,12 @@ impl StreamConnector {
             }
             OpenAttemptError { failure, retryable: true }
         })?;
-        access.dst = Some((peer.cluster, peer.instance));
-        access.dst_identity = Some(peer.identity.clone());
+        access.dst = Some((peer.cluster(), peer.instance()));
+        access.dst_identity = Some(peer.identity().clone());
         access.peer_locality = peer_locality(&peer, route);
-        access.peer_description = peer.description.get().cloned();
+        access.peer_description = peer.description();
         // now that it is connected, the service target would lead to the same peer
-        tried.extend([target, PeerTarget::Endpoint(peer.cluster, peer.instance)]);
+        tried.extend([target, PeerTarget::Endpoint(peer.cluster(), peer.instance())]);
         Ok(peer)
     }
 
@@ -165,23 +169,36 @@ impl StreamConnector {
     async fn open_stream<O: StreamOpener>(
         &self,
         opener: &mut O,
-        peer: &Arc<PeerConnection>,
+        peer: &StreamPeer,
         attempt: &EndpointAttempt,
         tried: &mut Vec<PeerTarget>,
         route: &OutboundRoute,
         access: &mut AccessLogEntry,
     ) -> Result<O::Opened, OpenAttemptError> {
+        tracing::debug!(
+            endpoint = %peer.instance(), cluster = %peer.cluster(), identity = %peer.identity(),
+            "opening a stream"
+        );
         let began = Instant::now();
-        let received = peer.received();
+        let sidecar = peer.sidecar();
+        let received = sidecar.map_or(0, |peer| peer.received());
         access.mark_sent(began.into_std());
-        access.await_step(AwaitedStep::Acceptance(Arc::downgrade(peer), received));
+        access.await_step(match sidecar {
+            Some(peer) => AwaitedStep::Acceptance(Arc::downgrade(peer), received),
+            None => AwaitedStep::Local(ReasonCode::UpstreamTimeout),
+        });
         let may_abandon = attempt.may_abandon && opener.is_retryable();
         let result = {
             let opened =
                 pin!(send_header(opener, peer, attempt, began, route, access, &self.compression));
-            self.failover
-                .unless_unresponsive(opened, peer, received, access, may_abandon, route)
-                .await
+            match sidecar {
+                Some(peer) => {
+                    self.failover
+                        .unless_unresponsive(opened, peer, received, access, may_abandon, route)
+                        .await
+                }
+                None => opened.await,
+            }
         };
         let result = result.map_err(|error| self.with_names(error, peer, route));
         if matches!(
@@ -202,7 +219,9 @@ impl StreamConnector {
             }
             Err(OpenAttemptError { failure, .. }) => {
                 // if unread data fills the receive window, no reply can arrive
-                let alive = peer.received() != received && !peer.readers.lacks_windows();
+                let alive = sidecar.is_none_or(|peer| {
+                    peer.received() != received && !peer.readers.lacks_windows()
+                });
                 if let Some(fault) = attempt.fault(failure, began, alive) {
                     pick.record_failure(fault);
                 }
@@ -215,19 +234,19 @@ impl StreamConnector {
     /// another service, or before the allowed identities changed.
     fn check_identity(
         &self,
-        peer: &PeerConnection,
+        peer: &StreamPeer,
         route: &OutboundRoute,
     ) -> Result<(), OutboundError> {
         let view = route.view.borrow();
         let mut offers = view.iter().flat_map(|view| &view.offers);
         if offers.any(|offer| {
-            offer.cluster.id == peer.cluster && offer.identities.contains(&peer.identity)
+            offer.cluster.id == peer.cluster() && offer.identities.contains(peer.identity())
         }) {
             return Ok(());
         }
         Err(OutboundError::WrongIdentity {
             endpoint: peer.to_string(),
-            identity: peer.identity.clone(),
+            identity: peer.identity().clone(),
             service: route.service.clone(),
         })
     }
@@ -236,17 +255,17 @@ impl StreamConnector {
     fn with_names(
         &self,
         attempt: OpenAttemptError,
-        peer: &PeerConnection,
+        peer: &StreamPeer,
         route: &OutboundRoute,
     ) -> OpenAttemptError {
         let OutboundError::Refused { code, .. } = attempt.failure else { return attempt };
         let view = route.view.borrow();
         let mut offers = view.iter().flat_map(|view| &view.offers);
-        let cluster = offers.find(|offer| offer.cluster.id == peer.cluster);
+        let cluster = offers.find(|offer| offer.cluster.id == peer.cluster());
         let cluster = cluster
-            .map_or_else(|| peer.cluster.to_string(), |offer| offer.cluster.name.to_string());
+            .map_or_else(|| peer.cluster().to_string(), |offer| offer.cluster.name.to_string());
         let caller = self.identity();
-        let instance = peer.instance;
+        let instance = peer.instance();
         let endpoint =
             format!("{route} of cluster {cluster} (endpoint {instance}), called by {caller},");
         OpenAttemptError { failure: OutboundError::Refused { endpoint, code }, ..attempt }
@@ -254,12 +273,15 @@ impl StreamConnector {
 }
 
 /// Records that `peer` has accepted a stream that was opened at `began`.
-fn record_acceptance(access: &mut AccessLogEntry, peer: &Arc<PeerConnection>, began: Instant) {
+fn record_acceptance(access: &mut AccessLogEntry, peer: &StreamPeer, began: Instant) {
     if access.peer_description.is_none() {
         // the first stream is opened before the peer's hello arrives
-        access.peer_description = peer.description.get().cloned();
+        access.peer_description = peer.description();
     }
-    access.await_step(AwaitedStep::PeerResponse(Arc::downgrade(peer)));
+    access.await_step(match peer.sidecar() {
+        Some(peer) => AwaitedStep::PeerResponse(Arc::downgrade(peer)),
+        None => AwaitedStep::Response,
+    });
     // an earlier acceptance comes together with the response
     if began.elapsed() >= REQUEST_ACCEPT_DELAY {
         access.mark_waiting();
@@ -267,14 +289,14 @@ fn record_acceptance(access: &mut AccessLogEntry, peer: &Arc<PeerConnection>, be
 }
 
 /// Where `peer` runs, according to the registry. It is looked up once per connection.
-fn peer_locality(peer: &PeerConnection, route: &OutboundRoute) -> Option<Arc<Locality>> {
-    if let Some(known) = peer.locality.get() {
-        return Some(Arc::clone(known));
+fn peer_locality(peer: &StreamPeer, route: &OutboundRoute) -> Option<Arc<Locality>> {
+    if let Some(known) = peer.locality() {
+        return Some(known);
     }
     let view = route.view.borrow();
-    let offer = view.as_ref()?.offers.iter().find(|offer| offer.cluster.id == peer.cluster)?;
+    let offer = view.as_ref()?.offers.iter().find(|offer| offer.cluster.id == peer.cluster())?;
     // a gateway may have picked an endpoint that is not in the view
-    let locality = match offer.endpoints.iter().find(|known| known.instance == peer.instance) {
+    let locality = match offer.endpoints.iter().find(|known| known.instance == peer.instance()) {
         Some(endpoint) => endpoint.locality.clone(),
         None => Locality { region: offer.cluster.locality.region.clone(), zone: "unknown".into() },
     };
@@ -282,14 +304,14 @@ fn peer_locality(peer: &PeerConnection, route: &OutboundRoute) -> Option<Arc<Loc
     if offer.endpoints.is_empty() {
         return Some(Arc::new(locality));
     }
-    Some(Arc::clone(peer.locality.get_or_init(|| Arc::new(locality))))
+    Some(Arc::clone(peer.sidecar()?.locality.get_or_init(|| Arc::new(locality))))
 }
 
 /// Sends the header on a new stream and awaits the reply. While alternatives remain, the server's
 /// sidecar gets only the attempt timeout to connect, and then reports that nothing was delivered.
 async fn send_header<O: StreamOpener>(
     opener: &mut O,
-    peer: &Arc<PeerConnection>,
+    peer: &StreamPeer,
     attempt: &EndpointAttempt,
     began: Instant,
     route: &OutboundRoute,
@@ -299,10 +321,12 @@ async fn send_header<O: StreamOpener>(
     let until = attempt.until(began);
     let (mut halves, lease) = open_halves(peer, attempt, until).await?;
     if !O::UDP
-        && peer.compressed.get().is_some_and(|services| services.contains(&route.service))
+        && let Some(sidecar) = peer.sidecar()
+        && sidecar.compressed.get().is_some_and(|services| services.contains(&route.service))
         && let Ok(start) = DataMessage::from(CompressionStart).to_frame()
     {
         halves.0.compress(Some(start), compression.counters(&route.service));
+        tracing::debug!("compressing the stream");
         halves.1.decompress();
     }
     let header = StreamHeader {
@@ -323,28 +347,34 @@ async fn send_header<O: StreamOpener>(
 /// Opens a new stream to `peer`. At the stream limit it waits until `until`, or fails fast if there
 /// are alternatives and the previous open failed too.
 async fn open_halves(
-    peer: &Arc<PeerConnection>,
+    peer: &StreamPeer,
     attempt: &EndpointAttempt,
     until: Instant,
 ) -> Result<(StreamHalves, StreamLease), OpenAttemptError> {
+    let sidecar = match peer {
+        StreamPeer::Sidecar(sidecar) => sidecar,
+        StreamPeer::Ingress(ingress) => {
+            return Ok((ingress.open(), StreamLease::in_process(Arc::clone(ingress))));
+        }
+    };
     // a waiting stream counts toward the peer's load
-    let lease = peer.lease();
+    let lease = sidecar.lease();
     let opened = tokio::select! {
         biased;
-        opened = peer.connection.open_bi() => opened,
+        opened = sidecar.connection.open_bi() => opened,
         // an unresponsive peer will not raise the stream limit
-        () = peer.wait_suspect(), if attempt.may_abandon => return Err(unresponsive(peer)),
-        () = peer.wait_stream_limit(until, attempt.has_alternatives()) => {
-            let failure = OutboundError::StreamLimit { endpoint: peer.to_string() };
+        () = sidecar.wait_suspect(), if attempt.may_abandon => return Err(unresponsive(sidecar)),
+        () = sidecar.wait_stream_limit(until, attempt.has_alternatives()) => {
+            let failure = OutboundError::StreamLimit { endpoint: sidecar.to_string() };
             return Err(OpenAttemptError { failure, retryable: true });
         }
     };
-    peer.clear_stream_limit();
+    sidecar.clear_stream_limit();
     let halves = opened.map_err(|error| OpenAttemptError {
         failure: connection_lost(peer, close_reason(&error), close_reason_text(&error)),
         retryable: true,
     })?;
-    Ok((peer.readers.flow_control().wrap(halves), lease))
+    Ok((sidecar.readers.flow_control().wrap(halves), lease))
 }
 
 fn millis_until(deadline: Instant) -> u32 {
@@ -364,7 +394,7 @@ pub(super) async fn send_until_reply<D: OptimisticData>(
     rest: &mut Vec<Bytes>,
     mut reply: Pin<&mut impl Future<Output = StreamReply>>,
     meter: &ByteMeter,
-    abandon: Option<&PeerConnection>,
+    abandon: Option<&StreamPeer>,
 ) -> Result<StreamReply, OpenAttemptError> {
     // a peer that stopped reading still sends a reply with the reason
     let mut peer_reading = true;
@@ -387,7 +417,7 @@ pub(super) async fn send_until_reply<D: OptimisticData>(
 
 /// The stream header, followed by what earlier attempts have `sent`.
 pub(super) fn first_frames(
-    peer: &PeerConnection,
+    peer: &StreamPeer,
     header: &StreamHeader,
     sent: &[Bytes],
 ) -> Result<Vec<Bytes>, OpenAttemptError> {
@@ -400,8 +430,8 @@ pub(super) fn first_frames(
 }
 
 /// Waits until `peer` becomes suspect; forever if it is `None`.
-pub(crate) async fn wait_suspect(peer: Option<&PeerConnection>) -> OpenAttemptError {
-    let Some(peer) = peer else { return pending().await };
+pub(crate) async fn wait_suspect(peer: Option<&StreamPeer>) -> OpenAttemptError {
+    let Some(peer) = peer.and_then(StreamPeer::sidecar) else { return pending().await };
     peer.wait_suspect().await;
     unresponsive(peer)
 }
@@ -409,7 +439,7 @@ pub(crate) async fn wait_suspect(peer: Option<&PeerConnection>) -> OpenAttemptEr
 /// Converts the peer's reply to the attempt's result. `retryable` is whether the data sent so far
 /// is safe to resend.
 pub(crate) fn check_reply(
-    peer: &PeerConnection,
+    peer: &StreamPeer,
     reply: StreamReply,
     retryable: bool,
 ) -> Result<(), OpenAttemptError> {
@@ -422,7 +452,7 @@ pub(crate) fn check_reply(
         }
         Ok(other) => {
             let text = format!("unexpected message {} instead of a stream reply", other.kind());
-            let failure = connection_lost(peer, CloseCode::ProtocolViolation.reason(), text);
+            let failure = connection_lost(peer, ReasonCode::ProtocolViolation, text);
             Err(OpenAttemptError { failure, retryable })
         }
         Err(FrameError::EarlyDataRejected) => Err(unresponsive(peer)),

@@ -12,9 +12,10 @@ use super::dial::{DialPlan, DialedPeer, EarlyUse, PeerConnector};
 use super::error::OutboundError;
 use crate::load_balancing::{LoadBalancers, ReceiveSnapshot};
 use crate::metrics::TrafficDirection;
-use crate::peer::{PeerConnection, PeerTarget, TIMED_OUT};
+use crate::peer::{PeerConnection, PeerTarget};
 use causeway_balance::TrafficClass;
-use causeway_model::ClusterId;
+use causeway_model::{ClusterId, ReasonCode};
+use causeway_runtime::InSpan;
 use causeway_runtime::workers::{MAX_WORKERS, current_worker};
 use causeway_transport::{close, close_reason_text};
 use causeway_wire::CloseCode;
@@ -236,7 +237,7 @@ impl PeerPool {
         };
         outcome.ok().flatten().unwrap_or(Err(OutboundError::Connection {
             endpoint: "the peer".to_owned(),
-            reason: "going-away",
+            reason: ReasonCode::GoingAway,
             text: "this sidecar is shutting down".to_owned(),
         }))
     }
@@ -264,7 +265,9 @@ impl PeerPool {
         state.slots.insert(key, slot.clone());
         drop(state);
         let pool = self.clone();
-        self.connector.tasks.spawn("peer", async move { pool.run(dial, class, old, sender).await });
+        let target = dial.target;
+        let run = async move { pool.run(dial, class, old, sender).await };
+        self.connector.tasks.spawn("peer", run.in_span(move || target.log_span()));
         slot
     }
 
@@ -281,7 +284,8 @@ impl PeerPool {
                 Ok(connected) => return Ok(connected),
                 Err(failure) => failure,
             };
-            let timed_out = matches!(failure, OutboundError::Connection { reason: TIMED_OUT, .. });
+            let timed_out =
+                matches!(failure, OutboundError::Connection { reason: ReasonCode::TimedOut, .. });
             // the pool itself holds one receiver
             let wanted = sender.receiver_count() > 1;
             tokio::time::sleep_until(again).await;
@@ -306,6 +310,7 @@ impl PeerPool {
         let on_early = |peer: &Arc<PeerConnection>, ready| {
             sender.send_replace(DialProgress::Early(Arc::clone(peer), ready));
         };
+        tracing::debug!(?class, replaces_suspect = old.is_some(), "dialing");
         let result = match &old {
             Some(old) => self.replace(&dial, old, &sender).await,
             None => self.connector.connect(&dial, Duration::MAX, &on_early).await,
@@ -314,11 +319,19 @@ impl PeerPool {
             Ok((peer, hello)) => (peer, hello.direct),
             Err(failure) => {
                 self.connector.metrics.connect_failed(failure.reason());
-                tracing::debug!(reason = failure.reason(), %failure, "could not connect to a peer");
+                tracing::debug!(
+                    reason = failure.reason().as_str(), %failure,
+                    "could not connect to a peer"
+                );
                 if let OutboundError::Connection { reason, .. } = &failure
                     && !old.as_ref().is_some_and(|old| old.is_usable())
                 {
-                    self.balancers.record_connect_failure(target, reason, began, &receive_snapshot);
+                    self.balancers.record_connect_failure(
+                        target,
+                        *reason,
+                        began,
+                        &receive_snapshot,
+                    );
                 }
                 self.lock().failed(key, old);
                 sender.send_replace(DialProgress::Ended(Err(failure)));
@@ -404,7 +417,7 @@ impl PeerPool {
         };
         open.dec();
         tracing::debug!(
-            endpoint = %peer, reason = peer.reason(&end), cause = close_reason_text(&end),
+            endpoint = %peer, reason = peer.reason(&end).as_str(), cause = close_reason_text(&end),
             "disconnected"
         );
         self.lock()

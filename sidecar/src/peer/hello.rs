@@ -8,7 +8,7 @@
 use super::direct_paths::MAX_DIRECT_ADDRS;
 use super::membership::MeshMembership;
 use crate::config::sanitize_description;
-use causeway_model::{ClusterId, Locality, TrustDomain};
+use causeway_model::{ClusterId, Locality, ReasonCode, TrustDomain};
 use causeway_transport::{
     Connection, ConnectionError, FrameError, RecvStream, SendStream, TransportSettings, close,
     close_reason, close_reason_text, read_frame,
@@ -56,10 +56,10 @@ pub(crate) enum DataHelloError {
 
 impl DataHelloError {
     /// The stable reason for logs and metrics.
-    pub(crate) fn reason(&self) -> &'static str {
+    pub(crate) fn reason(&self) -> ReasonCode {
         match self {
-            Self::Timeout(_) => CloseCode::HelloTimeout.reason(),
-            Self::Malformed(_) => CloseCode::ProtocolViolation.reason(),
+            Self::Timeout(_) => ReasonCode::HelloTimeout,
+            Self::Malformed(_) => ReasonCode::ProtocolViolation,
             Self::Connection(error) => close_reason(error),
         }
     }
@@ -123,7 +123,10 @@ pub(crate) async fn overdue(connection: &Connection) -> DataHelloError {
 /// Client side: waits for the server's early hello. Older releases send none.
 pub(crate) async fn receive_early(connection: &Connection) -> Option<(EarlyHello, HelloDetails)> {
     let mut recv = connection.accept_uni().await.ok()?;
-    match read_frame(&mut recv, MAX_STREAM_HEADER).await.ok()? {
+    let message = read_frame(&mut recv, MAX_STREAM_HEADER).await.inspect_err(|error| {
+        tracing::debug!(%error, "no early hello: waiting for the reply");
+    });
+    match message.ok()? {
         DataMessage::EarlyHello(early) => {
             let compressed = receive_details(&mut recv).await.compressed;
             Some((early, HelloDetails { compressed, ..HelloDetails::default() }))

@@ -154,7 +154,7 @@ impl TrustMonitor {
         for monitored in all {
             if let Some(local_close) = monitored.evaluate(&self.bundles) {
                 let identity = monitored.peer_trust.id();
-                let reason = local_close.code.reason();
+                let reason = local_close.code.reason().as_str();
                 tracing::info!(
                     peer = %identity, reason, cause = local_close.text,
                     "closing a connection: certificate no longer trusted"

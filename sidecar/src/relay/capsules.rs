@@ -1,10 +1,11 @@
 //! Relays capsules on an open flow's stream until the flow ends.
 
 use crate::access_log::{AccessLogEntry, ByteMeter};
-use crate::peer::PeerConnection;
+use crate::peer::StreamPeer;
 use crate::quic_stream::{RelayEnd, RelayStream};
 use crate::udp::{FlowOutbox, FlowSink};
 use bytes::Bytes;
+use causeway_model::ReasonCode;
 use causeway_runtime::Drain;
 use causeway_transport::{DataRecvStream, DataSendStream};
 use causeway_wire::CloseCode;
@@ -118,7 +119,10 @@ async fn read(recv: &mut DataRecvStream, sink: &FlowSink) -> FlowEnd {
             match decoder.next_payload() {
                 Ok(Some(payload)) => sink.deliver(&payload, now),
                 Ok(None) => break,
-                Err(_) => return FlowEnd::ProtocolViolation,
+                Err(error) => {
+                    tracing::debug!(%error, "the peer sent an invalid capsule");
+                    return FlowEnd::ProtocolViolation;
+                }
             }
         }
     }
@@ -148,13 +152,13 @@ impl FlowContext<'_> {
 }
 
 /// Records how a flow ended in its access log entry.
-pub(crate) fn record_flow_end(end: FlowEnd, access: &mut AccessLogEntry, peer: &PeerConnection) {
+pub(crate) fn record_flow_end(end: FlowEnd, access: &mut AccessLogEntry, peer: &StreamPeer) {
     match end {
-        FlowEnd::Done => access.set_reason("done"),
-        FlowEnd::Idle => access.set_reason("idle"),
+        FlowEnd::Done => access.set_reason(ReasonCode::Done),
+        FlowEnd::Idle => access.set_reason(ReasonCode::Idle),
         FlowEnd::ProtocolViolation => {
             access.record_failure(
-                CloseCode::ProtocolViolation.reason(),
+                ReasonCode::ProtocolViolation,
                 &"a capsule exceeds the maximum payload size",
             );
         }

@@ -1,13 +1,13 @@
 //! Tunnels after a protocol upgrade. The bytes travel as the request and response bodies.
 
 use crate::access_log::ByteMeter;
-use crate::peer::StalledReaders;
+use crate::peer::StreamPeer;
 use causeway_http::{
-    Http1Tunnel, MessageReadError, MessageWriteError, MessageWriter, PeerBody, TunnelReader,
-    TunnelWriter, data,
+    Http1Tunnel, MessageReadError, MessageWriteError, MessageWriter, PeerBody, StallTracker,
+    TunnelReader, TunnelWriter, data,
 };
+use causeway_model::ReasonCode;
 use causeway_transport::DataRecvStream;
-use causeway_wire::CloseCode;
 use http_body_util::BodyExt;
 use std::io;
 
@@ -27,9 +27,9 @@ pub(crate) enum TunnelError {
 
 impl TunnelError {
     /// The stable reason for logs and metrics.
-    pub(crate) fn reason(&self) -> &'static str {
+    pub(crate) fn reason(&self) -> ReasonCode {
         match self {
-            Self::Application(_) => CloseCode::TcpReset.reason(),
+            Self::Application(_) => ReasonCode::TcpReset,
             Self::Receive(error) => error.reason(),
             Self::Send(error) => error.reason(),
         }
@@ -42,10 +42,10 @@ pub(crate) async fn relay_tunnel(
     writer: &mut MessageWriter,
     body: PeerBody<DataRecvStream>,
     meter: &ByteMeter,
-    readers: &StalledReaders,
+    peer: &StreamPeer,
 ) -> Result<(), TunnelError> {
     let (read, write) = tunnel.split();
-    tokio::try_join!(copy_to_peer(read, writer, meter), copy_from_peer(body, write, meter, readers))
+    tokio::try_join!(copy_to_peer(read, writer, meter), copy_from_peer(body, write, meter, peer))
         .map(|_| ())
 }
 
@@ -70,7 +70,7 @@ async fn copy_from_peer(
     mut body: PeerBody<DataRecvStream>,
     mut to: TunnelWriter,
     meter: &ByteMeter,
-    readers: &StalledReaders,
+    peer: &StreamPeer,
 ) -> Result<(), TunnelError> {
     while let Some(frame) = body.frame().await {
         let bytes = frame?.into_data().unwrap_or_default();
@@ -78,7 +78,7 @@ async fn copy_from_peer(
         tokio::select! {
             biased;
             written = to.write(bytes) => written?,
-            never = readers.track_stall() => match never {},
+            never = peer.track_stall() => match never {},
         }
         meter.add_from_mesh(count);
     }

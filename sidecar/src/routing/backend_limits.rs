@@ -1,5 +1,6 @@
 //! Per-backend limits: the circuit breaker, and limits on concurrent requests and connections.
 
+use causeway_model::ReasonCode;
 use causeway_model::route;
 use causeway_policy::route::{
     AdaptiveLimit, Breaker, BreakerOutcome, BreakerPermit, BreakerTransition, CompiledRule,
@@ -55,12 +56,12 @@ pub(crate) enum BackendLimitError {
 
 impl BackendLimitError {
     /// The stable reason for logs, metrics and responses.
-    pub(crate) fn reason(&self) -> &'static str {
+    pub(crate) fn reason(&self) -> ReasonCode {
         match self {
-            Self::CircuitOpen { .. } => "circuit-open",
-            Self::MaxRequests { .. } => "max-requests",
-            Self::MaxConnections { .. } => "max-connections",
-            Self::ConcurrencyLimit { .. } => "concurrency-limit",
+            Self::CircuitOpen { .. } => ReasonCode::CircuitOpen,
+            Self::MaxRequests { .. } => ReasonCode::MaxRequests,
+            Self::MaxConnections { .. } => ReasonCode::MaxConnections,
+            Self::ConcurrencyLimit { .. } => ReasonCode::ConcurrencyLimit,
         }
     }
 }
@@ -122,6 +123,7 @@ impl BackendLimiter {
                 other => return other,
             };
         let (_waiting, mut is_first) = self.enqueue().ok_or(full)?;
+        tracing::debug!(backend = self.backend, "queued: the backend is at maxRequests");
         loop {
             let mut released = pin!(self.released.notified());
             // register before checking, so that no notification is missed

@@ -1,5 +1,6 @@
 //! The sidecar's status as gauges.
 
+use causeway_model::ReasonCode;
 use causeway_transport::GatewayPathStatus;
 use causeway_wire::telemetry::PeerPathStatus;
 use prometheus_client::metrics::family::Family;
@@ -53,9 +54,9 @@ impl StatusMetrics {
     }
 
     /// Sets the number of problems with `reason`.
-    pub(super) fn set_problems(&self, reason: &'static str, count: usize) {
+    pub(super) fn set_problems(&self, reason: ReasonCode, count: usize) {
         let count = i64::try_from(count).unwrap_or(i64::MAX);
-        self.problems.get_or_create(&[("reason", reason)]).set(count);
+        self.problems.get_or_create(&[("reason", reason.as_str())]).set(count);
     }
 
     /// Sets the path gauges from `paths`, busiest first and with their cluster's name. Removes

@@ -6,7 +6,7 @@ use crate::egress::EgressControl;
 use crate::host_ports::{is_listening, listening_tcp_ports};
 use crate::inbound::AppConnector;
 use causeway_capture::CaptureMode;
-use causeway_model::Transport;
+use causeway_model::{ReasonCode, Transport};
 use causeway_transport::GatewayPathStatus;
 use causeway_transport::forward::SOCKET_BUFFER;
 use causeway_wire::telemetry::{SidecarProblem, bounded_text};
@@ -14,24 +14,16 @@ use rustix::net::sockopt::{ip_mtu, ipv6_mtu};
 use socket2::{Domain, Socket, Type};
 use std::net::SocketAddr;
 
-const DNS_LOOP: &str = "dns-loop";
-const SMALL_BUFFERS: &str = "small-socket-buffers";
-const WRONG_PORT: &str = "wrong-local-port";
-const SMALL_MTU: &str = "mtu-too-small";
-const EXPIRED: &str = "certificate-expired";
-const INGRESS_CERTIFICATE: &str = "ingress-certificate";
-const EGRESS_UNENFORCED: &str = "egress-unenforced";
-const EGRESS_DENIED: &str = "egress-denied";
 /// The reasons of all problems.
-pub(super) const REASONS: [&str; 8] = [
-    DNS_LOOP,
-    SMALL_BUFFERS,
-    WRONG_PORT,
-    SMALL_MTU,
-    EXPIRED,
-    INGRESS_CERTIFICATE,
-    EGRESS_UNENFORCED,
-    EGRESS_DENIED,
+pub(super) const REASONS: [ReasonCode; 8] = [
+    ReasonCode::DnsLoop,
+    ReasonCode::SmallSocketBuffers,
+    ReasonCode::WrongLocalPort,
+    ReasonCode::MtuTooSmall,
+    ReasonCode::CertificateExpired,
+    ReasonCode::IngressCertificate,
+    ReasonCode::EgressUnenforced,
+    ReasonCode::EgressDenied,
 ];
 
 /// The UDP payload that QUIC requires, in bytes (RFC 9000 section 14).
@@ -39,8 +31,8 @@ const QUIC_DATAGRAM: u32 = 1200;
 /// Maximum number of listening ports that a problem names.
 const MAX_NAMED_PORTS: usize = 8;
 
-fn problem(reason: &str, text: &str) -> SidecarProblem {
-    SidecarProblem { reason: reason.to_owned(), service: None, text: bounded_text(text) }
+fn problem(reason: ReasonCode, text: &str) -> SidecarProblem {
+    SidecarProblem { reason: reason.into(), service: None, text: bounded_text(text) }
 }
 
 /// `looping` DNS upstreams forward queries back to the sidecar.
@@ -54,29 +46,32 @@ pub(super) fn dns_loop(looping: i64, spec: &CaptureSpec) -> Option<SidecarProble
         let text = format!(
             "queries to {looping} of the DNS upstreams ({upstreams}) come back to this sidecar"
         );
-        problem(DNS_LOOP, &text)
+        problem(ReasonCode::DnsLoop, &text)
     })
 }
 
 /// The certificate expired before `now`. Times are Unix seconds.
 pub(super) fn expired_certificate(expires_at: u64, now: u64) -> Option<SidecarProblem> {
     let ago = now.checked_sub(expires_at).filter(|ago| *ago > 0)?;
-    Some(problem(EXPIRED, &format!("its certificate expired {ago} s ago, by its own clock")))
+    Some(problem(
+        ReasonCode::CertificateExpired,
+        &format!("its certificate expired {ago} s ago, by its own clock"),
+    ))
 }
 
 /// An ingress's certificates that expire, or whose replacements are invalid.
 pub(super) fn ingress_certificates(texts: &[String]) -> Vec<SidecarProblem> {
-    texts.iter().map(|text| problem(INGRESS_CERTIFICATE, text)).collect()
+    texts.iter().map(|text| problem(ReasonCode::IngressCertificate, text)).collect()
 }
 
 /// Reports recent refusals, or a policy that has no effect.
 pub(super) fn egress(control: &EgressControl, spec: &CaptureSpec) -> Option<SidecarProblem> {
     if spec.capture == CaptureMode::Redirect {
-        return Some(problem(EGRESS_DENIED, &control.recent_refusals()?));
+        return Some(problem(ReasonCode::EgressDenied, &control.recent_refusals()?));
     }
     let (policy, _) = control.policies.borrow().as_ref()?.policies.first()?.clone();
     let text = format!("it captures no traffic that leaves the mesh, so {policy} has no effect");
-    Some(problem(EGRESS_UNENFORCED, &text))
+    Some(problem(ReasonCode::EgressUnenforced, &text))
 }
 
 /// The kernel grants a socket like the overlay's less than it requests.
@@ -96,7 +91,7 @@ fn small_buffers(receive: usize, send: usize) -> Option<SidecarProblem> {
             "its UDP socket has {receive} KiB to receive (net.core.rmem_max) and {send} KiB to \
              send (net.core.wmem_max) instead of {wanted} KiB"
         );
-        problem(SMALL_BUFFERS, &text)
+        problem(ReasonCode::SmallSocketBuffers, &text)
     })
 }
 
@@ -120,7 +115,7 @@ pub(super) fn wrong_local_ports(
     let describe = |(service, addr)| {
         let hint = app.hidden_port_remedy(addr).unwrap_or_else(|| listening.clone());
         let text = format!("the application refuses connections at {addr}; {hint}");
-        SidecarProblem { service: Some(service), ..problem(WRONG_PORT, &text) }
+        SidecarProblem { service: Some(service), ..problem(ReasonCode::WrongLocalPort, &text) }
     };
     refusing.into_iter().map(describe).collect()
 }
@@ -135,7 +130,7 @@ pub(super) fn small_route_mtu(gateways: &[GatewayPathStatus]) -> Option<SidecarP
             let text = format!(
                 "the route to the gateway at {addr} has an MTU of {mtu} bytes; QUIC needs {needed}"
             );
-            problem(SMALL_MTU, &text)
+            problem(ReasonCode::MtuTooSmall, &text)
         })
     })
 }
@@ -155,7 +150,7 @@ pub(super) fn small_path_mtu(path: &PathSample, cluster: &str) -> SidecarProblem
          payloads of {} bytes",
         path.status.endpoint, path.status.mtu
     );
-    problem(SMALL_MTU, &text)
+    problem(ReasonCode::MtuTooSmall, &text)
 }
 
 #[cfg(test)]
@@ -189,7 +184,7 @@ mod tests {
         let [found] = &wrong_local_ports(&app, Vec::new)[..] else {
             panic!("expected one problem")
         };
-        assert_eq!((found.reason.as_str(), &found.service), (WRONG_PORT, &Some(pay)));
+        assert_eq!((found.reason.as_str(), &found.service), ("wrong-local-port", &Some(pay)));
         assert!(found.text.contains(&addr.to_string()), "{found:?}");
 
         socket.listen(1).unwrap();

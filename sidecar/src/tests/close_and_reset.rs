@@ -234,11 +234,11 @@ async fn a_reset_behind_unread_data_is_noticed() {
         let metrics = SidecarMetrics::default();
         let guard = pair.client.drain().guard();
         let access = AccessLogEntry::for_connection(Inbound, &metrics, guard);
-        let context = RelayContext { meter: &access.meter, readers: &peer.readers };
+        let context = RelayContext { meter: &access.meter, readers: Some(&peer.readers) };
         timeout(SOON, relay(&never_read, &mut stream, None, context, Duration::ZERO)).await
     };
     let ((), end) = tokio::join!(sent, relayed);
-    assert_eq!(end.map(RelayEnd::reason), Ok("tcp-reset"));
+    assert_eq!(end.map(|end| end.reason().as_str()), Ok("tcp-reset"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -365,7 +365,7 @@ async fn a_delayed_acceptance_is_sent_with_the_first_data_or_soon_after() {
             &tcp,
             &mut stream,
             Some(Box::new(begun)),
-            RelayContext { meter: &access.meter, readers: &peer.readers },
+            RelayContext { meter: &access.meter, readers: Some(&peer.readers) },
             SOON,
         );
         let word = async {
@@ -409,11 +409,11 @@ async fn an_idle_connection_is_reset() {
         &tcp,
         &mut stream,
         None,
-        RelayContext { meter: &access.meter, readers: &peer.readers },
+        RelayContext { meter: &access.meter, readers: Some(&peer.readers) },
         LIMIT,
     );
     let (end, last) = timeout(SOON, async { tokio::join!(relayed, busy) }).await.unwrap();
-    assert_eq!((end, end.reason()), (RelayEnd::Idle, "idle-timeout"));
+    assert_eq!((end, end.reason().as_str()), (RelayEnd::Idle, "idle-timeout"));
     assert!(last.elapsed() + Duration::from_millis(20) >= LIMIT, "{:?}", last.elapsed());
     drop(tcp);
     is_reset(&mut client).await;

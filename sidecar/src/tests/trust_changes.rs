@@ -54,8 +54,8 @@ async fn a_revoked_client_is_disconnected_at_once() {
     is_reset(&mut client).await;
     is_reset(&mut server).await;
     assert!(revoked.elapsed() < Duration::from_secs(1), "{:?}", revoked.elapsed());
-    pair.server.ended(Inbound, CloseCode::Revoked.reason(), 1).await;
-    pair.client.ended(Outbound, CloseCode::Revoked.reason(), 1).await;
+    pair.server.ended(Inbound, CloseCode::Revoked.reason().as_str(), 1).await;
+    pair.client.ended(Outbound, CloseCode::Revoked.reason().as_str(), 1).await;
     let told = close_reason_text(&timeout(SOON, peer.connection.closed()).await.unwrap());
     assert!(
         told.contains("revoked") && told.contains(&pair.cluster.id("web").to_string()),
@@ -75,8 +75,8 @@ async fn a_revoked_server_is_disconnected_at_once_and_not_reused() {
     is_reset(&mut client).await;
     is_reset(&mut server).await;
     assert!(revoked.elapsed() < Duration::from_secs(1), "{:?}", revoked.elapsed());
-    pair.client.ended(Outbound, CloseCode::Revoked.reason(), 1).await;
-    pair.server.ended(Inbound, CloseCode::Revoked.reason(), 1).await;
+    pair.client.ended(Outbound, CloseCode::Revoked.reason().as_str(), 1).await;
+    pair.server.ended(Inbound, CloseCode::Revoked.reason().as_str(), 1).await;
     assert!(!peer.is_open() && pair.client.pool.up(target(&pair)).is_none());
     assert_eq!(ask(pair.listen, b"again").await.unwrap_err().kind(), ErrorKind::ConnectionReset);
     pair.client.ended(Outbound, "tls-failed", 1).await;
@@ -91,7 +91,7 @@ async fn a_revoked_sidecar_closes_its_own_connections() {
     pair.server.bundles().set(pair.cluster.bundle(&[pair.cluster.id("pay")])).unwrap();
     is_reset(&mut server).await;
     is_reset(&mut client).await;
-    pair.server.ended(Inbound, CloseCode::Revoked.reason(), 1).await;
+    pair.server.ended(Inbound, CloseCode::Revoked.reason().as_str(), 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -150,8 +150,8 @@ async fn a_link_that_is_removed_ends_its_connections_on_either_side() {
         assert!(removed.elapsed() < Duration::from_secs(1), "{:?}", removed.elapsed());
         node.bundles().set(TrustBundle::clone(&bundle)).unwrap();
     }
-    server.ended(Inbound, CloseCode::NotLinked.reason(), 2).await;
-    client.ended(Outbound, CloseCode::NotLinked.reason(), 2).await;
+    server.ended(Inbound, CloseCode::NotLinked.reason().as_str(), 2).await;
+    client.ended(Outbound, CloseCode::NotLinked.reason().as_str(), 2).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

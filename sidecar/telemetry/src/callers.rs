@@ -7,6 +7,7 @@ use crate::histogram::{BucketCounts, CONNECT_SECONDS, DURATION_SECONDS};
 use crate::open::CallerTraffic;
 use crate::pair_slots::{LabeledPair, LabeledPairRef, PairEntry, PairPosition};
 use crate::record::{TrafficKind, TrafficParties, micros};
+use causeway_model::ReasonCode;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +25,7 @@ pub(crate) struct CallerCounts {
     pub(crate) connect_time: BucketCounts,
     pub(crate) duration: BucketCounts,
     /// By the reason for the end, which is one of a small, fixed set.
-    pub(crate) outcomes: BTreeMap<&'static str, u64>,
+    pub(crate) outcomes: BTreeMap<ReasonCode, u64>,
 }
 
 impl PairEntry for CallerCounts {
@@ -51,7 +52,7 @@ impl CallerCounts {
         Arc::clone(&self.traffic)
     }
 
-    pub(crate) fn end(&mut self, reason: &'static str, duration: Duration) {
+    pub(crate) fn end(&mut self, reason: ReasonCode, duration: Duration) {
         self.duration.record(&DURATION_SECONDS, micros(duration));
         *self.outcomes.entry(reason).or_default() += 1;
     }

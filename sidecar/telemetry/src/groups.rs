@@ -1,13 +1,12 @@
 //! Calls by path and by route rule: their usual response times, and the counts for the next report.
 
-use crate::failure_reason::FailureReason;
 use crate::pairs::IDLE_PAIR_EXPIRY;
 use crate::path_pattern;
 use crate::record::TrafficRecord;
 use crate::response_times::ResponseTimes;
-use causeway_model::{Protocol, ServiceName};
+use causeway_model::{Protocol, ReasonCode, ServiceName};
 use causeway_wire::telemetry::details::{GroupRow, GroupedBy, MAX_GROUP_ROWS, OTHER_GROUP};
-use causeway_wire::telemetry::{ObservedBy, TrafficCounts};
+use causeway_wire::telemetry::{FailureReason, ObservedBy, TrafficCounts};
 use rustc_hash::FxHashMap;
 use std::fmt::Write;
 use std::mem;
@@ -66,7 +65,7 @@ impl GroupTable {
         // scanners must not use up the names
         let is_unknown =
             record.status == Some(404) || record.grpc_status == Some(GRPC_UNIMPLEMENTED);
-        self.find_call(record, !is_unknown && record.reason != "denied")
+        self.find_call(record, !is_unknown && record.reason != ReasonCode::Denied)
     }
 
     /// The response times of earlier requests for the same path.

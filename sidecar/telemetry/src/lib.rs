@@ -7,7 +7,6 @@
 mod callers;
 mod exposition;
 mod failure;
-mod failure_reason;
 mod groups;
 mod histogram;
 mod naming;
@@ -27,8 +26,8 @@ mod tests;
 mod transfers;
 mod waiting;
 
-pub use failure_reason::FailureReason;
-pub use naming::MetricsNaming;
+pub use causeway_wire::telemetry::FailureReason;
+pub use naming::{MetricsNaming, MetricsNamingError};
 pub use open::{CallerTraffic, OpenTraffic};
 pub use record::{MissingResponse, TrafficKind, TrafficParties, TrafficRecord};
 pub use response_times::DEFAULT_PATIENCE;

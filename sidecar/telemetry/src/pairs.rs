@@ -1,12 +1,12 @@
 //! The bounded table behind all metrics by source and destination.
 
 use crate::callers::{CallerCounts, caller_key};
-use crate::failure_reason::FailureReason;
 use crate::histogram::{BucketCounts, ISTIO_BYTES, ISTIO_MILLISECONDS, RESPONSE_SECONDS};
 use crate::open::{CallerTraffic, LiveCounts};
 use crate::pair_slots::{LabeledPair, LabeledPairRef, PairEntry, PairPosition, PairSlots};
 use crate::record::{TrafficKind, TrafficParties, TrafficRecord, micros};
-use causeway_model::Locality;
+use causeway_model::{Locality, ReasonCode};
+use causeway_wire::telemetry::FailureReason;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -105,7 +105,7 @@ impl PairCounts {
         let mut at = position(outcome);
         // an accepted connection has no labels to save
         if at.is_none() && is_full && outcome != TrafficOutcome::default() {
-            let failure = outcome.failure.map(|_| FailureReason::Mesh(OTHER));
+            let failure = outcome.failure.map(|_| FailureReason::Mesh(ReasonCode::Other));
             outcome = TrafficOutcome { failure, is_overflow: true, ..TrafficOutcome::default() };
             at = position(outcome);
         }

@@ -1,10 +1,11 @@
 //! The record of one request or connection.
 
-use crate::failure_reason::FailureReason;
 use crate::open::CallerTraffic;
-use causeway_model::{ClusterId, Locality, Protocol, ServiceName, SpiffeId, WorkloadId};
+use causeway_model::{
+    ClusterId, Locality, Protocol, ReasonCode, ServiceName, SpiffeId, WorkloadId,
+};
 use causeway_wire::data::WorkloadDescription;
-use causeway_wire::telemetry::ObservedBy;
+use causeway_wire::telemetry::{FailureReason, ObservedBy};
 use std::time::Duration;
 
 /// What a record describes.
@@ -111,11 +112,11 @@ pub struct TrafficRecord<'a> {
     /// The gRPC status.
     pub grpc_status: Option<u8>,
     /// Why it ended, as in the access log.
-    pub reason: &'static str,
+    pub reason: ReasonCode,
     /// Details about the end; may be empty.
     pub detail: &'a str,
     /// The `causeway-reason` of a response that the server's sidecar generated.
-    pub peer_refusal: Option<&'a str>,
+    pub peer_refusal: Option<ReasonCode>,
     /// Whether the server broke off its response. Otherwise `tcp-reset` means that the caller
     /// cancelled.
     pub is_aborted_by_server: bool,
@@ -142,7 +143,7 @@ pub struct TrafficRecord<'a> {
     /// Whether it has an [`OpenTraffic`](crate::OpenTraffic), which has counted all its bytes.
     pub was_opened: bool,
     /// The result of [`begin`](crate::TrafficSink::begin), and the reason to count it with there.
-    pub begun: Option<(&'a CallerTraffic, &'static str)>,
+    pub begun: Option<(&'a CallerTraffic, ReasonCode)>,
     /// Its trace ID.
     pub trace_id: Option<[u8; 16]>,
 }

@@ -1,12 +1,13 @@
 //! The counts since the last report to a gateway.
 
-use crate::failure_reason::FailureReason;
 use crate::open::LiveCounts;
 use crate::record::{TrafficKind, TrafficParties, TrafficRecord};
 use crate::waiting;
 use causeway_model::{ClusterId, Protocol, ServiceName, SpiffeId, WorkloadId};
 use causeway_wire::telemetry::details::PeerRow;
-use causeway_wire::telemetry::{MAX_ROWS, ObservedBy, TrafficCounts, TrafficKey, TrafficRow};
+use causeway_wire::telemetry::{
+    FailureReason, MAX_ROWS, ObservedBy, TrafficCounts, TrafficKey, TrafficRow,
+};
 use rustc_hash::{FxBuildHasher, FxHashMap};
 use std::hash::BuildHasher;
 use std::mem;

@@ -1,7 +1,6 @@
 //! The handle through which the data path adds records and the control client takes reports.
 
 use crate::exposition::{CallerCollector, IstioCollector, TrafficCollector};
-use crate::failure_reason::FailureReason;
 use crate::groups::GroupTable;
 use crate::naming::MetricsNaming;
 use crate::open::{CallerTraffic, OpenTraffic, ReportSignal};
@@ -9,12 +8,13 @@ use crate::record::{TrafficKind, TrafficParties, TrafficRecord};
 use crate::status::DataPathStatus;
 use crate::tables::{ObservingWorkload, SharedTables, TrafficTables};
 use crate::waiting::WaitingGuard;
+use causeway_model::ReasonCode;
 use causeway_runtime::Metrics;
 use causeway_wire::data::WorkloadDescription;
 use causeway_wire::telemetry::details::TrafficDetails;
 use causeway_wire::telemetry::outside::{OutsideCounts, OutsideHost, OutsideReport};
 use causeway_wire::telemetry::{
-    MAX_ROWS, ObservedBy, SidecarProblem, SidecarStatus, Taps, TrafficReport,
+    FailureReason, MAX_ROWS, ObservedBy, SidecarProblem, SidecarStatus, Taps, TrafficReport,
 };
 use std::fmt;
 use std::sync::atomic::AtomicBool;
@@ -170,7 +170,7 @@ impl TrafficSink {
     }
 
     /// Replaces the problems with `reason`. One that starts or ends is reported at once.
-    pub fn set_problems(&self, reason: &'static str, problems: Vec<SidecarProblem>) {
+    pub fn set_problems(&self, reason: ReasonCode, problems: Vec<SidecarProblem>) {
         self.0.status.set_problems(reason, problems);
     }
 }

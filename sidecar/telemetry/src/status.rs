@@ -1,5 +1,6 @@
 //! The parts of a sidecar's status that its data path knows.
 
+use causeway_model::ReasonCode;
 use causeway_wire::telemetry::{
     MAX_PEER_PATHS, MAX_PROBLEMS, SidecarProblem, SidecarStatus, bounded_text,
 };
@@ -13,13 +14,13 @@ type StatusSource = Box<dyn Fn(&mut SidecarStatus) + Send + Sync>;
 #[derive(Default)]
 pub(crate) struct DataPathStatus {
     pub(crate) source: OnceLock<StatusSource>,
-    problems: Mutex<BTreeMap<&'static str, Vec<SidecarProblem>>>,
+    problems: Mutex<BTreeMap<ReasonCode, Vec<SidecarProblem>>>,
     /// Notified when a problem starts or ends.
     pub(crate) changed: Notify,
 }
 
 impl DataPathStatus {
-    pub(crate) fn set_problems(&self, reason: &'static str, mut problems: Vec<SidecarProblem>) {
+    pub(crate) fn set_problems(&self, reason: ReasonCode, mut problems: Vec<SidecarProblem>) {
         problems.sort_by(|a, b| a.service.cmp(&b.service));
         problems.truncate(MAX_PROBLEMS);
         problems.iter_mut().for_each(|problem| problem.text = bounded_text(&problem.text));

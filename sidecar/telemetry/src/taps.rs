@@ -1,10 +1,9 @@
 //! The active taps, and the records that matched them since the last report.
 
-use crate::failure_reason::FailureReason;
 use crate::record::{TrafficRecord, micros};
 use causeway_runtime::clock::since_epoch;
 use causeway_wire::telemetry::{
-    MAX_TAP_EVENTS, MAX_TAPS, TAP_LEASE, TapEvent, TapFilter, bounded_text,
+    FailureReason, MAX_TAP_EVENTS, MAX_TAPS, TAP_LEASE, TapEvent, TapFilter, bounded_text,
 };
 use std::mem;
 use std::time::Instant;

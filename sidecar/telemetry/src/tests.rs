@@ -9,7 +9,9 @@ mod reports;
 use crate::{
     MetricsNaming, ObservingWorkload, TrafficKind, TrafficParties, TrafficRecord, TrafficSink,
 };
-use causeway_model::{ClusterId, Locality, Protocol, ServiceName, SpiffeId, WorkloadId};
+use causeway_model::{
+    ClusterId, Locality, Protocol, ReasonCode, ServiceName, SpiffeId, WorkloadId,
+};
 use causeway_runtime::Metrics;
 use causeway_wire::telemetry::ObservedBy;
 use std::collections::BTreeSet;
@@ -62,7 +64,7 @@ impl ExampleCall {
             path: Some("/cart"),
             status: Some(200),
             grpc_status: None,
-            reason: "done",
+            reason: ReasonCode::Done,
             detail: "",
             peer_refusal: None,
             is_aborted_by_server: false,

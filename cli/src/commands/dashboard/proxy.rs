@@ -90,5 +90,5 @@ async fn forward(proxy: Arc<DashboardProxy>, request: &Parts) -> Result<Response
 }
 
 fn problem(status: StatusCode, reason: &str, message: String) -> Response {
-    (status, Json(ApiProblem { reason: reason.to_owned(), message })).into_response()
+    (status, Json(ApiProblem { reason: reason.into(), message })).into_response()
 }

@@ -298,7 +298,11 @@ mod tests {
     fn empty_and_oversized_input_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         let reason = |files: &FileArgs| {
-            files.read().unwrap_err().downcast::<CliError>().map(|failure| failure.reason)
+            files
+                .read()
+                .unwrap_err()
+                .downcast::<CliError>()
+                .map(|failure| failure.reason.to_string())
         };
         assert_eq!(reason(&files(&[dir.path()])).unwrap(), "no-documents");
         write(dir.path(), "a.yaml", "# nothing\n");

@@ -10,6 +10,7 @@ use causeway_api::{
     DocumentError,
 };
 use causeway_documents::check_documents;
+use causeway_model::ReasonCode;
 use serde_json::Value;
 use std::time::Duration;
 
@@ -95,7 +96,7 @@ pub(crate) fn check(documents: &[SourceDocument]) -> Result<()> {
     let s = if mistakes.len() == 1 { "" } else { "s" };
     let message = format!("{} error{s} in the documents", mistakes.len());
     let problem = ApplyProblem {
-        reason: "invalid-documents".to_owned(),
+        reason: ReasonCode::InvalidDocuments.into(),
         message,
         mistakes,
         documents: Vec::new(),
@@ -164,7 +165,7 @@ mod tests {
             rule: "use lower-case letters".into(),
         };
         let problem = ApplyProblem {
-            reason: "invalid-documents".into(),
+            reason: ReasonCode::InvalidDocuments.into(),
             message: "1 mistake".into(),
             mistakes: vec![mistake],
             documents: vec![],

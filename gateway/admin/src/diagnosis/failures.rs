@@ -3,11 +3,13 @@
 use super::onset;
 use super::service_traffic::{ServiceTraffic, WINDOW_SECS, calls, failed, host, percent};
 use crate::health_checks::Reason;
-use crate::health_checks::findings::{CRITICAL, cause, describe, location};
+use crate::health_checks::findings::{cause, describe, location};
 use causeway_api::diagnosis::DiagnosedCause;
 use causeway_api::stats::{EndpointTraffic, FailureInfo, TrafficSummary};
 use causeway_api::text::join_limited;
-use causeway_wire::telemetry::{CANCELLED, ResponsibleParty, is_response_timeout};
+use causeway_api::{LocationKind, Severity};
+use causeway_model::ReasonCode;
+use causeway_wire::telemetry::{ResponsibleParty, is_response_timeout};
 use std::collections::BTreeSet;
 
 /// Fewer failures than this in the window are not reported.
@@ -34,17 +36,32 @@ pub(super) fn is_suspect(traffic: &TrafficSummary) -> bool {
 
 /// The cause that a failure reason of the access log points to.
 pub(super) fn classify(failure: &FailureInfo) -> Reason {
-    match (failure.reason.as_str(), ResponsibleParty::of(&failure.reason)) {
-        ("service-unknown" | "port-unknown", _) => Reason::UnknownService,
-        (CANCELLED, _) => Reason::CancelledCalls,
+    match (ReasonCode::from_text(&failure.reason), ResponsibleParty::of(&failure.reason)) {
+        (Some(ReasonCode::ServiceUnknown | ReasonCode::PortUnknown), _) => Reason::UnknownService,
+        (Some(ReasonCode::Cancelled), _) => Reason::CancelledCalls,
         (_, ResponsibleParty::Client) => Reason::InvalidRequests,
-        ("no-endpoint", _) => Reason::NoEndpoints,
-        ("upstream-refused" | "upstream-unreachable" | "draining" | "link-removed", _)
+        (Some(ReasonCode::NoEndpoint), _) => Reason::NoEndpoints,
+        (
+            Some(
+                ReasonCode::UpstreamRefused
+                | ReasonCode::UpstreamUnreachable
+                | ReasonCode::Draining
+                | ReasonCode::LinkRemoved,
+            ),
+            _,
+        )
         | (_, ResponsibleParty::Mesh | ResponsibleParty::Network) => Reason::UnreachableService,
         (_, ResponsibleParty::Application) => Reason::FailingService,
-        ("denied" | "not-exported" | "not-a-workload" | "revoked" | "invalid-token", _) => {
-            Reason::DeniedByPolicy
-        }
+        (
+            Some(
+                ReasonCode::Denied
+                | ReasonCode::NotExported
+                | ReasonCode::NotAWorkload
+                | ReasonCode::Revoked
+                | ReasonCode::InvalidToken,
+            ),
+            _,
+        ) => Reason::DeniedByPolicy,
         (_, ResponsibleParty::Policy) => Reason::LimitedByRoute,
     }
 }
@@ -67,11 +84,13 @@ fn describe_by<'a>(
 ) {
     let Some(FailureInfo { reason, .. }) = failures.next() else { return };
     ResponsibleParty::of(reason).as_str().clone_into(&mut cause.party);
-    let headline = match reason.as_str() {
-        "tcp-reset" | "upstream-closed" => "closes connections without a complete response",
-        "upstream-invalid" => "sends invalid responses",
-        "upstream-refused" => "refuses connections",
-        reason if is_response_timeout(reason) => "does not respond in time",
+    let headline = match ReasonCode::from_text(reason) {
+        Some(ReasonCode::TcpReset | ReasonCode::UpstreamClosed) => {
+            "closes connections without a complete response"
+        }
+        Some(ReasonCode::UpstreamInvalid) => "sends invalid responses",
+        Some(ReasonCode::UpstreamRefused) => "refuses connections",
+        _ if is_response_timeout(reason) => "does not respond in time",
         _ => return,
     };
     cause.summary = format!("{} {headline}", describe(&cause.location));
@@ -143,7 +162,7 @@ fn failing_endpoint(service: &ServiceTraffic<'_>, endpoint: &EndpointTraffic) ->
         |failure: &&FailureInfo| ResponsibleParty::of(&failure.reason) != ResponsibleParty::Client;
     describe_by(&mut cause, traffic.failures.iter().filter(is_own));
     if failed(&service.stats.traffic) > 0 {
-        cause.severity = CRITICAL.to_owned();
+        cause.severity = Severity::Critical.into();
     }
     cause
 }
@@ -164,7 +183,7 @@ fn failing_service(service: &ServiceTraffic<'_>, reason: Reason) -> DiagnosedCau
         _ => true,
     };
     if is_critical {
-        cause.severity = CRITICAL.to_owned();
+        cause.severity = Severity::Critical.into();
     }
     cause
 }
@@ -252,9 +271,14 @@ pub(super) fn unlinked_cluster(
          accept` there"
     );
     Some(DiagnosedCause {
-        severity: CRITICAL.to_owned(),
+        severity: Severity::Critical.into(),
         since: Some(*at),
         affected: unknown.iter().flat_map(|cause| cause.affected.clone()).collect(),
-        ..cause(Reason::UnlinkedCluster, location("cluster", cluster, cluster), detail, remedy)
+        ..cause(
+            Reason::UnlinkedCluster,
+            location(LocationKind::Cluster, cluster, cluster),
+            detail,
+            remedy,
+        )
     })
 }

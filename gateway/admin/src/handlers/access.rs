@@ -17,7 +17,9 @@ use causeway_api::{
     AccessRuleRef, AccessTestDecision, AccessTestRequest, AccessTestResponse, HttpTestRequest,
 };
 use causeway_gateway_state::{GatewayState, explain_access, inbound_policy};
-use causeway_model::{AccessPolicy, AccessPort, ClaimName, PolicyName, PortKey, ServiceName};
+use causeway_model::{
+    AccessPolicy, AccessPort, ClaimName, PolicyName, PortKey, ReasonCode, ServiceName,
+};
 use causeway_policy::{
     AccessOutcome, AccessRequest, Caller, Claims, InboundDecision, InboundPolicy, Operation,
 };
@@ -144,7 +146,7 @@ fn decision_to_api(decision: &InboundDecision, message: String) -> AccessTestDec
         (Some(verdict), _) => AccessTestDecision { message, ..ruling(&verdict.outcome) },
         (None, refused) => AccessTestDecision {
             allowed: refused.is_none(),
-            reason: refused.as_ref().map_or("allowed", |refused| refused.reason()).to_owned(),
+            reason: refused.as_ref().map_or(ReasonCode::Allowed, |refused| refused.reason()).into(),
             message,
             rule: None,
         },
@@ -157,10 +159,10 @@ fn ruling(ruling: &AccessOutcome) -> AccessTestDecision {
         index: rule.index,
         action: rule.action.to_string(),
     });
-    let reason = if ruling.is_allowed() { "allowed" } else { "denied" };
+    let reason = if ruling.is_allowed() { ReasonCode::Allowed } else { ReasonCode::Denied };
     AccessTestDecision {
         allowed: ruling.is_allowed(),
-        reason: reason.to_owned(),
+        reason: reason.into(),
         message: ruling.to_string(),
         rule,
     }
@@ -292,7 +294,7 @@ mod tests {
             }),
         ] {
             assert_eq!(
-                send(&fixture, question.clone()).await.unwrap_err().problem.reason,
+                send(&fixture, question.clone()).await.unwrap_err().problem.reason.as_str(),
                 "invalid-request",
                 "{question}"
             );

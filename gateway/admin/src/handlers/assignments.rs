@@ -15,7 +15,7 @@ use causeway_api::{
 };
 use causeway_gateway_state::{GatewayState, PlatformMirror};
 use causeway_model::inventory::{InventoryUpdate, MAX_ADDRESSES};
-use causeway_model::{Health, Locality, PortSet};
+use causeway_model::{Health, Locality, PortSet, ReasonCode};
 use causeway_wire::addresses::MAX_INSTANCE_ADDRESSES;
 use causeway_wire::control::{
     Assigned, AssignedListener, AssignedPort, AssignedService, MAX_INSTANCE, MAX_LISTENERS,
@@ -100,7 +100,11 @@ fn update(platform: &PlatformMirror, mut request: AssignmentsRequest) -> Result<
         if !assignments.update(Instant::now(), revision, changed.into_iter()) {
             let message = "this gateway has no full set of assignments to patch: send all of them \
                 first (PUT)";
-            return Err(ApiError::new(StatusCode::CONFLICT, "assignments-unknown", message));
+            return Err(ApiError::new(
+                StatusCode::CONFLICT,
+                ReasonCode::AssignmentsUnknown,
+                message,
+            ));
         }
         Ok(())
     })?;

@@ -12,12 +12,14 @@ use crate::propose::propose_change;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
-use causeway_api::{CreateCredentialRequest, CreatedCredential, CredentialInfo, EmptyResponse};
+use causeway_api::{
+    CreateCredentialRequest, CreatedCredential, CredentialInfo, CredentialState, EmptyResponse,
+};
 use causeway_catalog::{
     Catalog, CreateToken, OperatorRole, RevokeToken, TokenId, TokenKind, TokenRecord,
 };
 use causeway_gateway_state::{ClusterReplica, GatewayState};
-use causeway_model::Label;
+use causeway_model::{Label, ReasonCode};
 use causeway_runtime::clock::unix_now;
 
 /// Default credential lifetime: 90 days.
@@ -33,7 +35,7 @@ pub(super) async fn list(State(state): State<GatewayState>) -> Json<Vec<Credenti
         id: shared_token(&catalog).map(|token| token.id.to_string()),
         role: OperatorRole::Admin.to_string(),
         expires_at: None,
-        state: "valid".to_owned(),
+        state: CredentialState::Valid.into(),
         created_by: None,
     };
     let own = catalog.tokens().filter_map(|token| credential_to_api(token, now));
@@ -43,16 +45,16 @@ pub(super) async fn list(State(state): State<GatewayState>) -> Json<Vec<Credenti
 fn credential_to_api(token: &TokenRecord, now: u64) -> Option<CredentialInfo> {
     let TokenKind::Operator { name, role } = &token.kind else { return None };
     let state = match token.check(now) {
-        Ok(()) => "valid",
-        Err(_) if token.revoked => "revoked",
-        Err(_) => "expired",
+        Ok(()) => CredentialState::Valid,
+        Err(_) if token.revoked => CredentialState::Revoked,
+        Err(_) => CredentialState::Expired,
     };
     (name.as_str() != SHARED_NAME).then(|| CredentialInfo {
         name: name.to_string(),
         id: Some(token.id.to_string()),
         role: role.to_string(),
         expires_at: Some(token.expires_at),
-        state: state.to_owned(),
+        state: state.into(),
         created_by: Some(token.created_by.clone()),
     })
 }
@@ -71,7 +73,7 @@ pub(super) async fn create(
     {
         let message =
             format!("{name} already has a credential: revoke it first, or choose another name");
-        return Err(ApiError::from_reason("credential-exists", message));
+        return Err(ApiError::from_reason(ReasonCode::CredentialExists, message));
     }
     let id: TokenId = rand::random::<[u8; 8]>().into();
     let secret: [u8; 32] = rand::random();
@@ -118,7 +120,7 @@ pub(super) async fn revoke(
             "there is no valid credential for {:?}: see `causeway credential list`",
             name.as_str()
         );
-        let error = ApiError::new(StatusCode::NOT_FOUND, "credential-unknown", message);
+        let error = ApiError::new(StatusCode::NOT_FOUND, ReasonCode::CredentialUnknown, message);
         return Err(error.with_unknown_name(NameKind::Credential, name.as_str()));
     }
     for id in ids {
@@ -138,7 +140,7 @@ async fn replace_shared(
     if operator.is_shared {
         let message = "this request uses the credential it would revoke: create your own with \
             `causeway credential create NAME --role admin` and use that (--credential FILE)";
-        return Err(ApiError::from_reason("credential-in-use", message));
+        return Err(ApiError::from_reason(ReasonCode::CredentialInUse, message));
     }
     let kind =
         TokenKind::Operator { name: parse_field("name", SHARED_NAME)?, role: OperatorRole::Admin };

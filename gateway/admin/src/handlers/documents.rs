@@ -32,6 +32,7 @@ use causeway_documents::{
     StoredKind, ValidationReport, stored_kind, unknown_kind_message,
 };
 use causeway_gateway_state::GatewayState;
+use causeway_model::ReasonCode;
 use execute::PartialApply;
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -44,15 +45,16 @@ const DEFAULT_PAGE_SIZE: usize = 1_000;
 const MAX_PAGE_SIZE: usize = 10_000;
 
 fn require_kind(name: &str) -> Result<&'static dyn StoredKind, ApiError> {
-    let missing =
-        || ApiError::new(StatusCode::NOT_FOUND, "kind-unknown", unknown_kind_message(name));
+    let missing = || {
+        ApiError::new(StatusCode::NOT_FOUND, ReasonCode::KindUnknown, unknown_kind_message(name))
+    };
     stored_kind(name).ok_or_else(missing)
 }
 
 /// Gives not-found errors the same reason code for all kinds.
 fn normalize_not_found(mut error: ApiError) -> ApiError {
     if error.status == StatusCode::NOT_FOUND {
-        error.problem.reason = "resource-unknown".to_owned();
+        error.problem.reason = ReasonCode::ResourceUnknown.into();
     }
     error
 }
@@ -237,7 +239,7 @@ impl ApplyError {
         let message =
             format!("{} in the documents{more}; nothing was changed", pluralize(count, "error"));
         let problem = ApplyProblem {
-            reason: "invalid-documents".to_owned(),
+            reason: ReasonCode::InvalidDocuments.into(),
             message,
             mistakes: errors.errors,
             documents: Vec::new(),

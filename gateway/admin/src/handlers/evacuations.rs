@@ -10,12 +10,13 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use causeway_api::text::join_limited;
 use causeway_api::{
-    EvacuateRequest, EvacuationInfo, EvacuationPreview, EvacuationQuery, UndoEvacuationQuery,
+    EvacuateRequest, EvacuationInfo, EvacuationPreview, EvacuationQuery, EvacuationState,
+    UndoEvacuationQuery,
 };
 use causeway_catalog::{Evacuate, EvacuationRecord, UndoCause, UndoEvacuation};
 use causeway_gateway_state::GatewayState;
 use causeway_gateway_state::evacuation::{BASELINE_WINDOWS, error_baseline, observe_fleet};
-use causeway_model::{ClusterName, EvacuationScope};
+use causeway_model::{ClusterName, EvacuationScope, ReasonCode};
 use causeway_runtime::clock::unix_now;
 use causeway_runtime::suggest::{closest_name, did_you_mean};
 use futures_util::future::{join, join_all};
@@ -53,13 +54,20 @@ fn collect(
         catalog.evacuations().filter(wanted).map(|evacuation| to_api(state, evacuation)).collect();
     for peer in state.links.read().values() {
         let name = &peer.imports.peer().name;
-        all.extend(peer.evacuated.iter().map(|share| EvacuationInfo {
-            cluster: name.to_string(),
-            zone: share.zone.clone(),
-            origin: name.to_string(),
-            state: if share.percent < 100 { "partial" } else { "evacuated" }.to_owned(),
-            percent: share.percent,
-            ..EvacuationInfo::default()
+        all.extend(peer.evacuated.iter().map(|share| {
+            EvacuationInfo {
+                cluster: name.to_string(),
+                zone: share.zone.clone(),
+                origin: name.to_string(),
+                state: if share.percent < 100 {
+                    EvacuationState::Partial
+                } else {
+                    EvacuationState::Evacuated
+                }
+                .into(),
+                percent: share.percent,
+                ..EvacuationInfo::default()
+            }
         }));
     }
     all
@@ -69,18 +77,18 @@ fn to_api(state: &GatewayState, record: &EvacuationRecord) -> EvacuationInfo {
     let settings = &record.settings;
     let (ended_at, cause) = record.undone.clone().unzip();
     let (phase, reason) = match (cause, record.percent) {
-        (None, ..100) => ("evacuating", None),
-        (None, _) => ("evacuated", None),
-        (Some(_), 1..) => ("restoring", None),
-        (Some(UndoCause::Requested), 0) => ("undone", None),
-        (Some(UndoCause::Expired), 0) => ("expired", None),
-        (Some(UndoCause::RolledBack(why)), 0) => ("rolled-back", Some(why)),
+        (None, ..100) => (EvacuationState::Evacuating, None),
+        (None, _) => (EvacuationState::Evacuated, None),
+        (Some(_), 1..) => (EvacuationState::Restoring, None),
+        (Some(UndoCause::Requested), 0) => (EvacuationState::Undone, None),
+        (Some(UndoCause::Expired), 0) => (EvacuationState::Expired, None),
+        (Some(UndoCause::RolledBack(why)), 0) => (EvacuationState::RolledBack, Some(why)),
     };
     EvacuationInfo {
         cluster: settings.scope.cluster.to_string(),
         zone: settings.scope.zone.clone(),
         origin: state.replica.node.cluster().name.to_string(),
-        state: phase.to_owned(),
+        state: phase.into(),
         percent: record.percent,
         by: Some(record.by.clone()),
         started_at: Some(record.started_at),
@@ -146,7 +154,7 @@ pub(super) async fn undo(
                 "this cluster has not evacuated {scope}: `causeway evacuations` lists each \
                  evacuation with its origin, which is the cluster that can undo it"
             );
-            ApiError::new(StatusCode::NOT_FOUND, "not-evacuated", message)
+            ApiError::new(StatusCode::NOT_FOUND, ReasonCode::NotEvacuated, message)
         })
     };
     find()?;
@@ -190,15 +198,25 @@ fn parse_scope(
     let scope = EvacuationScope { cluster, zone };
     if catalog.evacuation(&scope).is_none() {
         let clusters = catalog.links().map(|link| &link.peer.name).chain([own]);
-        require("cluster", scope.cluster.as_str(), &clusters.map(ToString::to_string).collect())?;
+        require(
+            "cluster",
+            ReasonCode::ClusterUnknown,
+            scope.cluster.as_str(),
+            &clusters.map(ToString::to_string).collect(),
+        )?;
         if let Some(zone) = &scope.zone {
-            require("zone", zone, &zones(state, &scope.cluster))?;
+            require("zone", ReasonCode::ZoneUnknown, zone, &zones(state, &scope.cluster))?;
         }
     }
     Ok(scope)
 }
 
-fn require(kind: &str, name: &str, known: &BTreeSet<String>) -> Result<(), ApiError> {
+fn require(
+    kind: &str,
+    reason: ReasonCode,
+    name: &str,
+    known: &BTreeSet<String>,
+) -> Result<(), ApiError> {
     if known.contains(name) {
         return Ok(());
     }
@@ -206,7 +224,7 @@ fn require(kind: &str, name: &str, known: &BTreeSet<String>) -> Result<(), ApiEr
     let hint = did_you_mean(closest_name(name, known.iter().map(String::as_str)));
     let known = join_limited(known, MAX_NAMES, ", ");
     let message = format!("unknown {kind} {name:?}{hint}: use one of {known}");
-    Err(ApiError::new(StatusCode::NOT_FOUND, &format!("{kind}-unknown"), message))
+    Err(ApiError::new(StatusCode::NOT_FOUND, reason, message))
 }
 
 /// The zones in which `cluster` has a gateway or a known workload.

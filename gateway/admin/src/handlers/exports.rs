@@ -17,7 +17,7 @@ use causeway_catalog::{
 };
 use causeway_documents::{ALL_CLUSTERS, target_clusters};
 use causeway_gateway_state::GatewayState;
-use causeway_model::{ClusterName, ClusterSelector, ServiceHandle, ServiceName};
+use causeway_model::{ClusterName, ClusterSelector, ReasonCode, ServiceHandle, ServiceName};
 use std::collections::BTreeSet;
 
 pub(super) async fn list(
@@ -48,7 +48,10 @@ pub(super) async fn put(
     let proposed = propose_change(&state.replica, &actor, command).await?;
     tracing::info!(%service, %to, by = actor.0, "service exported");
     let CommandOutcome::Exported { handle, unlinked } = proposed.outcome else {
-        return Err(ApiError::from_reason("internal", "unexpected registry response to an export"));
+        return Err(ApiError::from_reason(
+            ReasonCode::Internal,
+            "unexpected registry response to an export",
+        ));
     };
     if request.share {
         share(&state, &actor, service.clone()).await?;
@@ -138,7 +141,7 @@ pub(super) async fn delete(
             // If the service is exported, the wrong name is the cluster's.
             let known = state.replica.catalog().export_of(&service).is_some();
             match query.from.as_deref() {
-                Some(cluster) if known && error.problem.reason == "not-exported" => {
+                Some(cluster) if known && error.problem.reason == ReasonCode::NotExported => {
                     error.with_unknown_name(NameKind::Cluster, cluster)
                 }
                 _ => error,

@@ -15,7 +15,7 @@ use causeway_api::{ApiWarning, FederationInfo, FederationLeaveQuery, FederationP
 use causeway_catalog::{Catalog, MergeRule, RefuseMember, SetFederationMerge, ShareExports};
 use causeway_gateway_links::federation as membership;
 use causeway_gateway_state::GatewayState;
-use causeway_model::{ClusterName, Label};
+use causeway_model::{ClusterName, Label, ReasonCode};
 use causeway_runtime::suggest::{closest_name, did_you_mean};
 
 pub(super) async fn show(State(state): State<GatewayState>) -> Json<FederationInfo> {
@@ -108,7 +108,7 @@ pub(super) async fn leave_named(
     if current != name {
         let hint = did_you_mean(closest_name(name.as_str(), [current.as_str()]));
         let message = format!("this cluster is not a member of federation {name}{hint}");
-        return Err(ApiError::from_reason("federation-unknown", message));
+        return Err(ApiError::from_reason(ReasonCode::FederationUnknown, message));
     }
     require_other_admitter(&catalog)?;
     Box::pin(membership::leave(state, &actor.0)).await?;
@@ -125,7 +125,7 @@ fn require_other_admitter(catalog: &Catalog) -> Result<(), ApiError> {
         let message = "this cluster is the only admitter, and without one no member can ever be \
             added or removed: first run `causeway federation promote CLUSTER`, or use `causeway \
             federation leave --force`";
-        return Err(ApiError::from_reason("last-admitter", message));
+        return Err(ApiError::from_reason(ReasonCode::LastAdmitter, message));
     }
     Ok(())
 }

@@ -7,11 +7,14 @@ use crate::extract::{AuditActor, JsonBody, PathParam, parse_field};
 use crate::propose::propose_change;
 use axum::extract::State;
 use axum::{Extension, Json};
-use causeway_api::{AdvertiseRequest, DrainRequest, EmptyResponse, GatewayDetail, RemovedGateway};
+use causeway_api::{
+    AdvertiseRequest, DrainRequest, EmptyResponse, GatewayDetail, RegistryMembership,
+    RemovedGateway,
+};
 use causeway_catalog::{Catalog, CommandRefusal, DrainGateway, RemoveGateway};
 use causeway_forwarder::PathStatus;
 use causeway_gateway_state::{ClusterReplica, GatewayState};
-use causeway_model::{GatewayFacts, HostPort, NodeId};
+use causeway_model::{GatewayFacts, HostPort, NodeId, ReasonCode};
 use causeway_store::RegistryStatus;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -94,7 +97,7 @@ fn ensure_not_last_voter(replica: &ClusterReplica, node: NodeId) -> Result<(), A
         "gateway {node} is the only voter, so removing it would lose the registry: drain it first \
          so that another gateway becomes a voter, and add one if there is none"
     );
-    Err(ApiError::from_reason("gateway-last-voter", message))
+    Err(ApiError::from_reason(ReasonCode::GatewayLastVoter, message))
 }
 
 pub(super) async fn remove(
@@ -147,7 +150,7 @@ impl<'h> GatewayInfoBuilder<'h> {
             node: node.to_string(),
             name: self.state.siblings.gateway_name(node).map(|name| name.to_string()),
             role: facts.role.to_string(),
-            registry: registry_role(node, &self.status).to_owned(),
+            registry: registry_role(node, &self.status).into(),
             draining: self.catalog.is_draining(node),
             region: facts.locality.region.clone(),
             zone: facts.locality.zone.clone(),
@@ -183,15 +186,15 @@ impl<'h> GatewayInfoBuilder<'h> {
 }
 
 /// Returns the role of `node` in the registry.
-fn registry_role(node: NodeId, status: &RegistryStatus) -> &'static str {
+fn registry_role(node: NodeId, status: &RegistryStatus) -> RegistryMembership {
     if status.leader == Some(node) {
-        "leader"
+        RegistryMembership::Leader
     } else if status.voters.contains(&node) {
-        "voter"
+        RegistryMembership::Voter
     } else if status.learners.contains(&node) {
-        "learner"
+        RegistryMembership::Learner
     } else {
-        "none"
+        RegistryMembership::None
     }
 }
 
@@ -221,7 +224,7 @@ mod tests {
     #[test]
     fn each_gateway_shows_its_registry_role() {
         let parts: Vec<&str> =
-            (1..=5).map(|node| registry_role(NodeId(node), &follower())).collect();
+            (1..=5).map(|node| registry_role(NodeId(node), &follower()).as_str()).collect();
         assert_eq!(parts, ["voter", "leader", "voter", "learner", "none"]);
     }
 
@@ -236,7 +239,10 @@ mod tests {
                 PathParam(own.to_string()),
                 JsonBody(DrainRequest { draining: true }),
             );
-            answer.await.map(drop).map_err(|error| (error.status.as_u16(), error.problem.reason))
+            answer
+                .await
+                .map(drop)
+                .map_err(|error| (error.status.as_u16(), error.problem.reason.to_string()))
         };
         assert_eq!(try_drain().await, Err((409, "gateway-last-in-use".into())));
         let facts = GatewayFacts { node: NodeId(2), ..fixture.state.replica.gateways().remove(0) };
@@ -273,7 +279,7 @@ mod tests {
             .replica
             .propose("test", DrainGateway { node: NodeId(2), draining: true, ready })
             .await;
-        assert_eq!(second.unwrap_err().reason(), "gateway-last-in-use");
+        assert_eq!(second.unwrap_err().reason().as_str(), "gateway-last-in-use");
         fixture.stop().await;
     }
 }

@@ -11,6 +11,7 @@ use axum::{Extension, Json};
 use causeway_api::EmptyResponse;
 use causeway_api::ingresses::IngressesRequest;
 use causeway_gateway_state::{GatewayState, StateChange};
+use causeway_model::ReasonCode;
 
 /// `PUT` replaces the configuration, and `PATCH` updates it.
 pub(super) async fn store(
@@ -40,7 +41,7 @@ fn change(
     let table = if method == Method::PUT { Some(Default::default()) } else { stored.clone() };
     let mut table = table.ok_or_else(|| {
         let message = "this gateway has no ingresses to patch: send all of them first (PUT)";
-        ApiError::new(StatusCode::CONFLICT, "assignments-unknown", message)
+        ApiError::new(StatusCode::CONFLICT, ReasonCode::AssignmentsUnknown, message)
     })?;
     table.revision = request.revision;
     for (name, changes) in request.ingresses {

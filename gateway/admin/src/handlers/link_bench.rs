@@ -10,6 +10,7 @@ use causeway_api::paths::{LinkBenchRequest, LinkBenchResult};
 use causeway_gateway_links::{MAX_BENCH, bench};
 use causeway_gateway_state::GatewayState;
 use causeway_gateway_state::telemetry::link_queries::LinkQueryError;
+use causeway_model::ReasonCode;
 use std::time::Duration;
 
 pub(super) async fn run(
@@ -21,7 +22,7 @@ pub(super) async fn run(
     let cluster = require_link(&state.replica.catalog(), &parse_field("cluster", &name)?)?.peer.id;
     let failed = |error: LinkQueryError| {
         let message = format!("cannot measure the link to {name}: {error}");
-        ApiError::new(StatusCode::CONFLICT, "bench-failed", message)
+        ApiError::new(StatusCode::CONFLICT, ReasonCode::BenchFailed, message)
     };
     let link = state.telemetry.links.link_connection(cluster).map_err(failed)?;
     let measured =

@@ -11,7 +11,7 @@ use causeway_api::sidecars::{LogLevelRequest, LogLevelResponse};
 use causeway_gateway_state::{
     ChangeFeed, ClusterPeers, ClusterReplica, GatewayState, SiblingGateways,
 };
-use causeway_model::{NodeId, ServiceName, WorkloadId};
+use causeway_model::{NodeId, ReasonCode, ServiceName, WorkloadId};
 use causeway_wire::telemetry::siblings::{MAX_LOG_TARGETS, RelayedLogFilter};
 use causeway_wire::telemetry::{MAX_TEXT, SetLogFilter};
 use std::time::Duration;
@@ -90,7 +90,7 @@ fn named_workloads(state: &GatewayState, target: &str) -> Result<Vec<WorkloadId>
             "{target:?} is no gateway, workload or service with endpoints in this cluster: use \
              `gateways`, or a name or ID from `causeway gateways` or `causeway workloads`"
         );
-        let error = ApiError::new(StatusCode::NOT_FOUND, "process-unknown", message);
+        let error = ApiError::new(StatusCode::NOT_FOUND, ReasonCode::ProcessUnknown, message);
         return Err(error.with_unknown_name(NameKind::LocalService, target));
     }
     workloads.sort();
@@ -109,8 +109,19 @@ async fn tell_gateways(
     let request = &RelayedLogFilter { workloads: Vec::new(), change };
     let requests = nodes.into_iter().map(|node| async move {
         let result = match node == replica.node.id() {
-            true => changes.change_log_filter(request.clone()).is_ok(),
-            false => peers.request(node, request.clone().into(), TIMEOUT).await.is_ok(),
+            true => changes
+                .change_log_filter(request.clone())
+                .inspect_err(|error| {
+                    tracing::debug!(%node, %error, "cannot change the log filter");
+                })
+                .is_ok(),
+            false => peers
+                .request(node, request.clone().into(), TIMEOUT)
+                .await
+                .inspect_err(|error| {
+                    tracing::debug!(%node, %error, "cannot change the log filter");
+                })
+                .is_ok(),
         };
         (node, result)
     });

@@ -11,7 +11,7 @@ use causeway_api::{EmptyResponse, ReinstateQuery, RevocationInfo, RevokeRequest}
 use causeway_catalog::{OperatorRole, Reinstate, RevocationRecord};
 use causeway_gateway_state::ca_rotation::{RotateCaError, is_trust_domain, requires_named_signers};
 use causeway_gateway_state::{GatewayState, LiveWorkloads};
-use causeway_model::{RevokedSubject, WorkloadId};
+use causeway_model::{ReasonCode, RevokedSubject, WorkloadId};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -97,7 +97,11 @@ fn workload_keys(
             "no live workload {workload} found: list workloads with `causeway workloads`, or \
              revoke its identity"
         );
-        return Err(ApiError::new(axum::http::StatusCode::NOT_FOUND, "workload-unknown", message));
+        return Err(ApiError::new(
+            axum::http::StatusCode::NOT_FOUND,
+            ReasonCode::WorkloadUnknown,
+            message,
+        ));
     }
     Ok(keys.into_iter().map(RevokedSubject::Key).collect())
 }
@@ -187,7 +191,7 @@ mod tests {
         let error = revoke(State(state.clone()), AuditActor("test".into()), JsonBody(request))
             .await
             .unwrap_err();
-        assert_eq!(error.problem.reason, "workload-unknown");
+        assert_eq!(error.problem.reason.as_str(), "workload-unknown");
         fixture.stop().await;
     }
 }

@@ -23,7 +23,7 @@ use axum::response::{IntoResponse, Response};
 use causeway_api::{ApiWarning, ServiceDetail, ServiceInfo, ServicePage, ServiceQuery};
 use causeway_catalog::CommandRefusal;
 use causeway_gateway_state::{ClusterReplica, GatewayState, WatchCursor};
-use causeway_model::ServiceName;
+use causeway_model::{ReasonCode, ServiceName};
 use filter::ServiceFilter;
 use page::PageRequest;
 use std::time::Duration;
@@ -95,7 +95,7 @@ async fn catch_up(replica: &ClusterReplica, position: WatchCursor) -> Result<(),
             "the watch is ahead of this gateway: {lagging}; retry shortly or on another gateway, \
              or watch without resume"
         );
-        ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "behind", message)
+        ApiError::new(StatusCode::SERVICE_UNAVAILABLE, ReasonCode::Behind, message)
     })
 }
 

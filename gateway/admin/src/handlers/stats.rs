@@ -10,7 +10,7 @@ use causeway_api::sidecars::SidecarInfo;
 use causeway_api::stats::{EdgeStats, EdgesResponse, ServiceActivity, StatsQuery, StatsResponse};
 use causeway_gateway_state::telemetry::TelemetryState;
 use causeway_gateway_state::{GatewayState, ServiceViews};
-use causeway_model::{Label, ServiceName};
+use causeway_model::{Label, ReasonCode, ServiceName};
 use causeway_stats::{EdgeKey, MAX_WINDOW};
 use causeway_wire::telemetry::details::GroupedBy;
 use std::cmp::Reverse;
@@ -49,7 +49,8 @@ impl StatsSelection {
                 .any(|cluster| cluster.name.as_str() == name)
         {
             let name: causeway_model::ClusterName = parse_field("cluster", name)?;
-            let error = ApiError::from_reason("link-unknown", format!("{name} is not linked"));
+            let error =
+                ApiError::from_reason(ReasonCode::LinkUnknown, format!("{name} is not linked"));
             return Err(error.with_unknown_name(NameKind::Cluster, name.as_str()));
         }
         let namespace = parse_optional_field("namespace", query.namespace.as_deref())?;
@@ -77,7 +78,7 @@ pub(super) fn require_service(
     {
         let message =
             format!("{service} is not in this cluster, and no linked cluster exports it here");
-        let error = ApiError::from_reason("service-unknown", message);
+        let error = ApiError::from_reason(ReasonCode::ServiceUnknown, message);
         return Err(error.with_unknown_name(NameKind::Service, &service.to_string()));
     }
     Ok(())

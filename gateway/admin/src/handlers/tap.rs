@@ -9,7 +9,7 @@ use axum::http::{Method, StatusCode};
 use axum::{Extension, Json};
 use causeway_api::tap::{TapEventInfo, TapPage, TapQuery};
 use causeway_gateway_state::{ClusterPeers, GatewayState};
-use causeway_model::{ClusterId, Label, SpiffeId, account};
+use causeway_model::{ClusterId, Label, ReasonCode, SpiffeId, account};
 use causeway_stats::LoggedEvent;
 use causeway_wire::telemetry::{MAX_TEXT, ObservedBy, ResponsibleParty, TapFilter};
 use data_encoding::HEXLOWER;
@@ -40,7 +40,7 @@ pub(super) async fn poll(
         TapPage { events, skipped, next }
     };
     state.telemetry.renew_tap(&peers, &filter).await.map_err(|error| {
-        ApiError::new(StatusCode::TOO_MANY_REQUESTS, "too-many-taps", error.to_string())
+        ApiError::new(StatusCode::TOO_MANY_REQUESTS, ReasonCode::TooManyTaps, error.to_string())
     })?;
     Ok(Json(page))
 }

@@ -14,7 +14,7 @@ use causeway_catalog::{
     ServiceDeclaration, TokenId, TokenKind, TokenRecord,
 };
 use causeway_gateway_state::{GatewayState, REGISTRY_NOT_RECEIVED, protocol_mismatch};
-use causeway_model::{PortSet, ServicePort};
+use causeway_model::{PortSet, ReasonCode, ServicePort};
 use causeway_runtime::clock::unix_now;
 
 pub(super) async fn create(
@@ -30,12 +30,14 @@ pub(super) async fn create(
         let root = catalog
             .cluster()
             .and_then(|cluster| cluster.ca.active_root_der())
-            .ok_or_else(|| ApiError::from_reason("not-ready", REGISTRY_NOT_RECEIVED))?;
+            .ok_or_else(|| ApiError::from_reason(ReasonCode::NotReady, REGISTRY_NOT_RECEIVED))?;
         causeway_identity::fingerprint(root)
     };
     let gateways = addresses(state.replica.node.id(), &state.replica.gateways());
-    let seal =
-        state.replica.seal_keys().map_err(|error| ApiError::from_reason("not-ready", error))?;
+    let seal = state
+        .replica
+        .seal_keys()
+        .map_err(|error| ApiError::from_reason(ReasonCode::NotReady, error))?;
     let fresh = TokenSeed { id: seal.new_token_id(), secret: rand::random(), now: unix_now() };
     let (token, mut command) = mint(&plan, &cluster, fingerprint, gateways, &fresh)?;
     if matches!(command.kind, TokenKind::Gateway { .. }) {
@@ -113,7 +115,7 @@ pub(super) async fn revoke(
         (Some(TokenRecord { kind: TokenKind::Operator { name, .. }, .. }), _) => {
             let message =
                 format!("{id} is the credential of {name}: use causeway credential revoke {name}");
-            return Err(ApiError::from_reason("token-kind", message));
+            return Err(ApiError::from_reason(ReasonCode::TokenKind, message));
         }
         (None, Some(_)) => {
             propose_change(&state.replica, &actor, RevokeInvite { id: invite }).await?

@@ -13,7 +13,7 @@ use axum::http::uri::PathAndQuery;
 use axum::http::{Method, StatusCode};
 use causeway_api::paths::{PathTrace, TracePathQuery};
 use causeway_gateway_state::GatewayState;
-use causeway_model::{AccessPort, Protocol, ServiceName, ServicePort};
+use causeway_model::{AccessPort, Protocol, ReasonCode, ServiceName, ServicePort};
 use causeway_presence::WorkloadRow;
 use causeway_runtime::suggest::{closest_name, did_you_mean};
 use causeway_wire::telemetry::links::AskCall;
@@ -68,7 +68,7 @@ fn find_caller(state: &GatewayState, from: &str) -> Result<Arc<WorkloadRow>, Api
             state.replica.node.cluster().name,
             did_you_mean(closest_name(from, known.iter().map(String::as_str)))
         );
-        ApiError::new(StatusCode::NOT_FOUND, "workload-unknown", message)
+        ApiError::new(StatusCode::NOT_FOUND, ReasonCode::WorkloadUnknown, message)
     })
 }
 

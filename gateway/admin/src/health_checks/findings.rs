@@ -1,15 +1,12 @@
 //! Collects check results, and the causes that those which did not pass stand for.
 
 use super::Reason;
-use causeway_api::CheckResult;
 use causeway_api::diagnosis::{CauseLocation, DiagnosedCause};
+use causeway_api::{CheckResult, CheckState, LocationKind, Severity};
 use causeway_gateway_state::ClusterReplica;
 use causeway_runtime::clock::unix_now;
 use std::fmt::Display;
 use std::time::Duration;
-
-pub(crate) const CRITICAL: &str = "critical";
-pub(crate) const WARNING: &str = "warning";
 
 /// The results of some checks.
 #[derive(Clone, Debug, Default)]
@@ -43,8 +40,8 @@ impl CheckFindings {
         let why = check.cause?;
         let detail = format!("{why} ({}: {})", check.name, check.seen);
         let mut cause = cause(reason, location.clone(), detail, check.fix.unwrap_or_default());
-        if check.state == "failed" {
-            cause.severity = CRITICAL.to_owned();
+        if check.state == CheckState::Failed {
+            cause.severity = Severity::Critical.into();
         }
         self.causes.push(cause);
         self.causes.last_mut()
@@ -64,7 +61,7 @@ pub(super) fn set_age(cause: Option<&mut DiagnosedCause>, age: Option<Duration>)
     }
 }
 
-/// A cause with the severity [`WARNING`], whose start and affected callers are not known yet.
+/// A cause with [`Severity::Warning`], whose start and affected callers are not known yet.
 pub(crate) fn cause(
     reason: Reason,
     location: CauseLocation,
@@ -73,7 +70,7 @@ pub(crate) fn cause(
 ) -> DiagnosedCause {
     DiagnosedCause {
         reason: reason.name().to_owned(),
-        severity: WARNING.to_owned(),
+        severity: Severity::Warning.into(),
         party: reason.party().as_str().to_owned(),
         summary: format!("{} {}", describe(&location), reason.headline()),
         location,
@@ -91,34 +88,42 @@ pub(crate) fn cause(
 pub(crate) fn describe(location: &CauseLocation) -> String {
     let CauseLocation { kind, name, cluster, service, host } = location;
     if let Some(host) = host
-        && (kind == "endpoint" || kind == "sidecar")
+        && kind.is_any_of(&[LocationKind::Endpoint, LocationKind::Sidecar])
     {
         let of_service = service.as_ref().map(|service| format!(" of {service}"));
         return format!("the {kind}{} on {host} in {cluster}", of_service.unwrap_or_default());
     }
-    match (kind.as_str(), service) {
-        ("cluster", _) => format!("cluster {name}"),
-        ("link", _) => format!("the link from {cluster} to {name}"),
-        ("registry", _) => format!("the registry of {cluster}"),
-        ("certificate", _) => format!("the certificate authority of {cluster}"),
-        ("service", _) => format!("{name} in {cluster}"),
+    match (kind.known(), service) {
+        (Some(LocationKind::Cluster), _) => format!("cluster {name}"),
+        (Some(LocationKind::Link), _) => format!("the link from {cluster} to {name}"),
+        (Some(LocationKind::Registry), _) => format!("the registry of {cluster}"),
+        (Some(LocationKind::Certificate), _) => format!("the certificate authority of {cluster}"),
+        (Some(LocationKind::Service), _) => format!("{name} in {cluster}"),
         (_, Some(service)) => format!("{kind} {name} of {service} in {cluster}"),
         (_, None) => format!("{kind} {name} in {cluster}"),
     }
 }
 
-pub(crate) fn location(kind: &str, name: impl Display, cluster: impl Display) -> CauseLocation {
+pub(crate) fn location(
+    kind: LocationKind,
+    name: impl Display,
+    cluster: impl Display,
+) -> CauseLocation {
     let name = name.to_string();
-    let service = (kind == "service").then(|| name.clone());
-    CauseLocation { kind: kind.to_owned(), name, cluster: cluster.to_string(), service, host: None }
+    let service = (kind == LocationKind::Service).then(|| name.clone());
+    CauseLocation { kind: kind.into(), name, cluster: cluster.to_string(), service, host: None }
 }
 
 /// A location in this cluster.
-pub(super) fn local(replica: &ClusterReplica, kind: &str, name: impl Display) -> CauseLocation {
+pub(super) fn local(
+    replica: &ClusterReplica,
+    kind: LocationKind,
+    name: impl Display,
+) -> CauseLocation {
     location(kind, name, &replica.node.cluster().name)
 }
 
 /// The location of something of which this cluster has only one.
-pub(super) fn cluster_wide(replica: &ClusterReplica, kind: &str) -> CauseLocation {
+pub(super) fn cluster_wide(replica: &ClusterReplica, kind: LocationKind) -> CauseLocation {
     local(replica, kind, &replica.node.cluster().name)
 }

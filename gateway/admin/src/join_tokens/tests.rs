@@ -70,7 +70,7 @@ fn a_wrong_request_names_the_field() {
     let base = || workload_request(&["a.b"]);
     let field = |request: Request| {
         let problem = plan(&request, &own()).unwrap_err().problem;
-        assert_eq!(problem.reason, "invalid-request");
+        assert_eq!(problem.reason.as_str(), "invalid-request");
         problem.message.split_once(": ").unwrap().0.to_owned()
     };
     for services in
@@ -110,7 +110,7 @@ fn the_token_and_the_command_agree() {
     assert_eq!(token.join, JoinScope::Workload(vec!["payments.shop".parse().unwrap()]));
     assert_eq!(command.kind.to_string(), "workload spiffe://iad.mesh/ns/shop/sa/payments");
     assert_eq!(
-        mint(&plan, &facts(), [3; 32], Vec::new(), &fresh).unwrap_err().problem.reason,
+        mint(&plan, &facts(), [3; 32], Vec::new(), &fresh).unwrap_err().problem.reason.as_str(),
         "no-address"
     );
 }

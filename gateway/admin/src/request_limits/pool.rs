@@ -2,6 +2,7 @@
 
 use crate::error::ApiError;
 use axum::http::StatusCode;
+use causeway_model::ReasonCode;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -44,7 +45,7 @@ impl RequestPool {
                  fewer at once"
             )));
         }
-        let closed = |error| ApiError::from_reason("internal", error);
+        let closed = |error| ApiError::from_reason(ReasonCode::Internal, error);
         let own = share.0.clone().acquire_owned().await.map_err(closed)?;
         let _waiting = self.waiters.clone();
         let slot = self.slots.clone().acquire_owned().await.map_err(closed)?;
@@ -79,7 +80,7 @@ impl RequestSlot {
 }
 
 pub(super) fn too_many_requests(message: String) -> ApiError {
-    ApiError::new(StatusCode::TOO_MANY_REQUESTS, "too-many-requests", message)
+    ApiError::new(StatusCode::TOO_MANY_REQUESTS, ReasonCode::TooManyRequests, message)
 }
 
 #[cfg(test)]

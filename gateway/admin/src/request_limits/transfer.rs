@@ -7,6 +7,7 @@ use axum::body::{Body, Bytes, HttpBody};
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_LENGTH;
 use axum::response::Response;
+use causeway_model::ReasonCode;
 use futures_util::{StreamExt, stream};
 use std::pin::pin;
 use std::sync::Arc;
@@ -75,7 +76,7 @@ fn too_slow() -> ApiError {
         "the body arrived at less than {MIN_RATE} bytes per second while other requests were \
          waiting: try again, or send smaller batches"
     );
-    ApiError::new(StatusCode::REQUEST_TIMEOUT, "too-slow", message)
+    ApiError::new(StatusCode::REQUEST_TIMEOUT, ReasonCode::TooSlow, message)
 }
 
 /// Keeps `slot` until `response` is sent. A task owns the body, because a connection whose client

@@ -6,6 +6,8 @@ use crate::malloc_trim::trim;
 use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
+use causeway_model::ReasonCode;
+use causeway_runtime::logs::{current_span, enter_span};
 use futures_util::{StreamExt, stream};
 use serde::Serialize;
 use std::sync::Arc;
@@ -39,7 +41,9 @@ impl RequestWorker {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, ApiError> {
         let slots = (self.threads.acquire(&self.credential).await?, self.slot.clone());
+        let span = current_span();
         let task = tokio::task::spawn_blocking(move || {
+            let _span = enter_span(&span);
             let began = Instant::now();
             let result = work();
             if began.elapsed() >= TRIM_AFTER {
@@ -49,7 +53,7 @@ impl RequestWorker {
             drop(slots);
             result
         });
-        task.await.map_err(|error| ApiError::from_reason("internal", error))
+        task.await.map_err(|error| ApiError::from_reason(ReasonCode::Internal, error))
     }
 
     /// Responds with `object`, whose empty list `field` is filled from `items` as the client reads.
@@ -59,10 +63,12 @@ impl RequestWorker {
         field: &str,
         items: impl Iterator<Item = T> + Send + 'static,
     ) -> Result<Response, ApiError> {
-        let internal = |error| ApiError::from_reason("internal", error);
+        let internal = |error| ApiError::from_reason(ReasonCode::Internal, error);
         let mut head = serde_json::to_string(&object).map_err(internal)?;
         let opening = format!("\"{field}\":[");
-        let at = head.find(&opening).ok_or_else(|| ApiError::from_reason("internal", field))?;
+        let at = head
+            .find(&opening)
+            .ok_or_else(|| ApiError::from_reason(ReasonCode::Internal, field))?;
         let tail = head.split_off(at + opening.len());
         let items = items.enumerate().map(move |(index, item)| {
             let mut json = if index == 0 { Vec::new() } else { vec![b','] };

@@ -5,8 +5,8 @@ use crate::action_log::ActionLog;
 use crate::extract::AuditActor;
 use crate::router;
 use causeway_api::{
-    ApiProblem, AuditEntryInfo, CheckResult, CreatedToken, ExportInfo, GatewayDetail, LinkInfo,
-    ServiceEvent, ServiceInfo, ServicePage, StatusResponse, TokenInfo,
+    ApiProblem, AuditEntryInfo, CheckResult, CheckState, CreatedToken, ExportInfo, GatewayDetail,
+    LinkInfo, ServiceEvent, ServiceInfo, ServicePage, StatusResponse, TokenInfo,
 };
 use causeway_wire::join_token::JoinToken;
 use serde::de::DeserializeOwned;
@@ -51,7 +51,7 @@ impl AdminFixture {
         let (status, body) = self.send(request, body).await;
         let problem: ApiProblem =
             serde_json::from_str(&body).unwrap_or_else(|error| panic!("{error}: {body}"));
-        (status, problem.reason)
+        (status, problem.reason.to_string())
     }
 
     async fn token(&self, services: &str) -> CreatedToken {
@@ -85,7 +85,8 @@ async fn a_new_gateway_serves_status_and_lists() {
     assert!(gateway.get::<Vec<LinkInfo>>("/v1/links").await.is_empty());
     assert!(gateway.get::<Vec<causeway_api::WorkloadInfo>>("/v1/workloads").await.is_empty());
     let checks: Vec<CheckResult> = gateway.get("/v1/check").await;
-    let failed: Vec<&CheckResult> = checks.iter().filter(|check| check.state == "failed").collect();
+    let failed: Vec<&CheckResult> =
+        checks.iter().filter(|check| check.state == CheckState::Failed).collect();
     assert!(failed.is_empty() && checks.iter().any(|check| check.name == "registry"), "{failed:?}");
     assert_eq!(gateway.refused("GET /v1/links/phx", "").await, (404, "link-unknown".into()));
     assert_eq!(gateway.refused("DELETE /v1/links/phx", "").await, (404, "link-unknown".into()));

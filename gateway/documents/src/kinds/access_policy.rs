@@ -5,7 +5,9 @@ use crate::plan::{PlanContext, PlanStep};
 use crate::validation::FieldErrors;
 use causeway_catalog::Catalog;
 use causeway_jwt::Jwks;
-use causeway_model::{AccessConditions, AccessPolicy, AccessTarget, IssuerKeys, PolicyName};
+use causeway_model::{
+    AccessConditions, AccessPolicy, AccessTarget, IssuerKeys, PolicyName, ReasonCode,
+};
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
 
@@ -63,7 +65,7 @@ spec:
                 errors.add(
                     &format!("spec.jwt[{index}].jwks"),
                     None,
-                    "invalid-value",
+                    ReasonCode::InvalidValue,
                     error.to_string(),
                 );
             }
@@ -76,7 +78,12 @@ spec:
             if rule.when.as_ref().is_some_and(AccessConditions::has_claims) {
                 let rule = "the policy trusts no token issuer, so no request has claims: set \
                     spec.jwt with the issuer and its keys (jwksUri), or remove claims";
-                errors.add(&format!("spec.rules[{index}].when.claims"), None, "no-issuer", rule);
+                errors.add(
+                    &format!("spec.rules[{index}].when.claims"),
+                    None,
+                    ReasonCode::NoIssuer,
+                    rule,
+                );
             }
         }
     }

@@ -5,7 +5,7 @@ use crate::plan::{PlanContext, PlanStep};
 use crate::validation::FieldErrors;
 use causeway_jwks::parse_certificates;
 use causeway_jwt::Jwks;
-use causeway_model::{Attestor, KeySource, Label, Platform, PlatformKeys};
+use causeway_model::{Attestor, KeySource, Label, Platform, PlatformKeys, ReasonCode};
 use std::sync::Arc;
 
 impl ResourceKind for Attestor {
@@ -85,7 +85,7 @@ fn check_keys(platform: &Platform, errors: &mut FieldErrors) {
     };
     if let Err(cause) = parse_certificates(pem.as_str().as_bytes()) {
         let cause = format!("cannot parse the certificates: {cause}");
-        errors.add(&format!("spec.{name}.{field}"), None, "invalid-value", cause);
+        errors.add(&format!("spec.{name}.{field}"), None, ReasonCode::InvalidValue, cause);
     }
 }
 

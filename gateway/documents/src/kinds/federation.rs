@@ -1,7 +1,7 @@
 //! The `Federation` kind: this cluster's membership, and its own choices about the other members.
 
 use super::link::{MergeSpec, TOKEN_PATH, merge_schema};
-use crate::federation_entry::{CONSENT_REQUIRED, FederationEntry};
+use crate::federation_entry::FederationEntry;
 use crate::kind::{KindScope, KindStorage, ResourceKind};
 use crate::plan::{PlanContext, PlanStep, ResourceDeletion, StepAction};
 use crate::string_values::AsString;
@@ -11,7 +11,7 @@ use causeway_catalog::{
     Catalog, CatalogLimit, CommandBody, CommandRefusal, FederationRecord, MemberDeparture,
     MergeRule, RefuseMember, SetFederationMerge, ShareExports,
 };
-use causeway_model::{ClusterLabels, ClusterName, Label};
+use causeway_model::{ClusterLabels, ClusterName, Label, ReasonCode};
 use causeway_wire::join_token::FederationToken;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -106,7 +106,7 @@ impl FederationSpec {
                 "this cluster was removed from {name}: join it with an invitation, or create a \
                  federation with another name"
             );
-            errors.add(CREATE_PATH, None, "removed-from-federation", rule);
+            errors.add(CREATE_PATH, None, ReasonCode::RemovedFromFederation, rule);
         }
         let entry = FederationEntry {
             name: name.clone(),
@@ -117,11 +117,11 @@ impl FederationSpec {
             consent: self.existing_exports,
         };
         if let Some(rule) = entry.missing_consent(&context.catalog) {
-            errors.add(CONSENT_PATH, None, CONSENT_REQUIRED, rule);
+            errors.add(CONSENT_PATH, None, ReasonCode::ConsentRequired, rule);
         } else if entry.consent.is_none() && context.batch.iter().any(|key| key.0 == "Export") {
             let rule = "the exports among these documents are applied first: choose \"share\" to \
                 let them reach the members, or \"hold\" to keep them from the members";
-            errors.add(CONSENT_PATH, None, CONSENT_REQUIRED, rule);
+            errors.add(CONSENT_PATH, None, ReasonCode::ConsentRequired, rule);
         }
         let path = if self.create { CREATE_PATH } else { TOKEN_PATH };
         PlanStep { path, action: StepAction::Enter(Box::new(entry)) }
@@ -136,13 +136,13 @@ impl FederationSpec {
         let (reason, rule) = match self.token.as_deref().map(str::parse::<FederationToken>) {
             // A controller would otherwise keep dialing an admitter that may be long gone.
             Some(Ok(token)) if token.core.expires_at < context.now => (
-                "invite-expired",
+                ReasonCode::InviteExpired,
                 "the invitation has expired: create a new one with `causeway federation invite`"
                     .to_owned(),
             ),
             Some(Ok(token)) if token.name == *name => return Some(token),
             Some(Ok(token)) => (
-                "federation-name-clash",
+                ReasonCode::FederationNameClash,
                 format!("the invitation is to federation {}: use that as the name", token.name),
             ),
             Some(Err(error)) => (error.reason(), error.to_string()),
@@ -192,12 +192,12 @@ spec:
     fn validate(spec: &FederationSpec, errors: &mut FieldErrors) {
         if spec.create && spec.token.is_some() {
             let rule = "a cluster either creates a federation or has an invitation: remove one";
-            errors.add(CREATE_PATH, Some(&json!(true)), "invalid-value", rule);
+            errors.add(CREATE_PATH, Some(&json!(true)), ReasonCode::InvalidValue, rule);
         }
         let most = CatalogLimit::Links.limit();
         if spec.refuse.len() > most {
             let rule = format!("the list has more than {most} clusters");
-            errors.add(REFUSE_PATH, None, "invalid-value", rule);
+            errors.add(REFUSE_PATH, None, ReasonCode::InvalidValue, rule);
         }
     }
 
@@ -235,11 +235,11 @@ spec:
     ) -> Vec<PlanStep> {
         if to.refuse.contains(&AsString(context.own.clone())) {
             let rule = "that is this cluster: name only other clusters";
-            errors.add(REFUSE_PATH, Some(&json!(context.own)), "invalid-value", rule);
+            errors.add(REFUSE_PATH, Some(&json!(context.own)), ReasonCode::InvalidValue, rule);
         }
         if context.batch.iter().filter(|key| key.0 == Self::NAME).nth(1).is_some() {
             let rule = "a cluster is a member of at most one federation: keep one document";
-            errors.add("metadata.name", Some(&json!(name)), "duplicate", rule);
+            errors.add("metadata.name", Some(&json!(name)), ReasonCode::Duplicate, rule);
             return Vec::new();
         }
         match from {

@@ -9,7 +9,7 @@ use causeway_catalog::{
     Catalog, CatalogLimit, CommandRefusal, LinkPrecondition, MergeRule, PauseLink, Precondition,
     RemoveLink, SetLinkPolicy,
 };
-use causeway_model::{ClusterName, Label, StalePolicy};
+use causeway_model::{ClusterName, Label, ReasonCode, StalePolicy};
 use causeway_wire::InviteError;
 use causeway_wire::join_token::LinkToken;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
@@ -219,7 +219,7 @@ impl LinkSpec {
                  invite --for {}` in {cluster} and set the token it prints",
                 context.own
             );
-            errors.add(TOKEN_PATH, None, "link-unknown", rule);
+            errors.add(TOKEN_PATH, None, ReasonCode::LinkUnknown, rule);
             return None;
         };
         let (reason, rule) = match token.parse::<LinkToken>() {
@@ -239,7 +239,7 @@ fn token_mismatch(
     token: &LinkToken,
     context: &PlanContext,
     cluster: &ClusterName,
-) -> Option<(&'static str, String)> {
+) -> Option<(ReasonCode, String)> {
     let core = &token.core;
     let own = &context.own;
     if core.cluster != *cluster {
@@ -248,7 +248,7 @@ fn token_mismatch(
              {cluster}",
             core.cluster
         );
-        return Some(("link-name-clash", rule));
+        return Some((ReasonCode::LinkNameClash, rule));
     }
     let error = if core.cluster == *own {
         InviteError::OwnToken { id: core.id_text(), cluster: own.clone() }
@@ -308,7 +308,7 @@ spec:
                      with local ones: list the namespaces, use [] for none, or first run \
                      `causeway link set {name} --merge '*'`"
                 );
-                errors.add("spec.mergeNamespaces", None, "invalid", rule);
+                errors.add("spec.mergeNamespaces", None, ReasonCode::Invalid, rule);
                 return Vec::new();
             }
             return to.policy_steps(name, from);

@@ -3,7 +3,7 @@
 use crate::kind::{KindScope, ResourceKind};
 use crate::plan::{PlanContext, PlanStep};
 use crate::validation::FieldErrors;
-use causeway_model::{Route, RouteName};
+use causeway_model::{ReasonCode, Route, RouteName};
 use causeway_policy::route::check_route;
 use std::sync::Arc;
 
@@ -36,7 +36,12 @@ spec:
         errors: &mut FieldErrors,
     ) -> Vec<PlanStep> {
         for error in check_route(to) {
-            errors.add(&format!("spec.{}", error.path), None, "invalid-value", error.cause);
+            errors.add(
+                &format!("spec.{}", error.path),
+                None,
+                ReasonCode::InvalidValue,
+                error.cause,
+            );
         }
         let path = match from {
             Some(from) if from.parent_refs == to.parent_refs => "spec.rules",

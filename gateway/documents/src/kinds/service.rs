@@ -9,7 +9,7 @@ use crate::validation::FieldErrors;
 use causeway_catalog::{
     Catalog, CommandRefusal, DeclarePorts, DefineService, Precondition, RemoveService,
 };
-use causeway_model::{PortSet, ServiceName, ServicePort};
+use causeway_model::{PortSet, ReasonCode, ServiceName, ServicePort};
 use schemars::JsonSchema;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -86,7 +86,7 @@ spec:
         if ports.is_empty() && had.as_ref().is_some_and(|had| !had.is_empty()) {
             let rule = "a service that has ports must keep at least one: list its ports, or delete \
                 the service";
-            errors.add("spec.ports", Some(&json!([])), "ports-differ", rule);
+            errors.add("spec.ports", Some(&json!([])), ReasonCode::PortsDiffer, rule);
             return Vec::new();
         }
         let first = had.as_ref().is_some_and(PortSet::is_empty);

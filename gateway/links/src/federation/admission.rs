@@ -11,7 +11,7 @@ use causeway_catalog::{
     StatementCause, StatementError,
 };
 use causeway_gateway_state::{ClusterReplica, GatewayState, refusal};
-use causeway_model::ClusterLabels;
+use causeway_model::{ClusterLabels, ReasonCode};
 use causeway_runtime::clock::unix_now;
 use causeway_transport::{Connection, FrameError, FrameWriter, SendStream, close, exporter};
 use causeway_wire::CloseCode;
@@ -40,27 +40,31 @@ pub(crate) async fn serve(
         Err(error) => {
             let reason = error.reason();
             let error = explain(&error);
-            tracing::warn!(%remote, token, reason, "federation token refused: {error}");
+            tracing::warn!(
+                %remote, token, reason = reason.as_str(),
+                "federation token refused: {error}"
+            );
             (vec![refusal(0, reason, error).into()], CloseCode::TokenRefused)
         }
     };
     // If the reply is lost, the other cluster reports that and can ask again.
-    let _ = timeout(WRITE_TIMEOUT, send_all(send, &reply)).await;
+    let result = timeout(WRITE_TIMEOUT, send_all(send, &reply)).await;
+    tracing::debug!(?code, ?result, "answered a request to join the federation");
     close(connection, code, "");
 }
 
 /// The catalog's messages about invitations assume a pairwise link.
 fn explain(error: &LinkError) -> String {
     let problem = match error.reason() {
-        "invite-used" => "has no uses left",
-        "invite-revoked" => {
+        ReasonCode::InviteUsed => "has no uses left",
+        ReasonCode::InviteRevoked => {
             "was revoked, by an operator or because a member that used it was removed"
         }
-        "invite-for-another" => "is for another cluster",
-        "not-admitter" => {
+        ReasonCode::InviteForAnother => "is for another cluster",
+        ReasonCode::NotAdmitter => {
             return "it is no longer an admitter: get an invitation from one that is".to_owned();
         }
-        "invite-expired" => "has expired, by the admitter's clock",
+        ReasonCode::InviteExpired => "has expired, by the admitter's clock",
         _ => return error.to_string(),
     };
     format!("the invitation {problem}: create a new one there with `causeway federation invite`")
@@ -97,8 +101,18 @@ async fn verify(
     let invite = wait_for_invite(replica, InviteId(request.token)).await;
     let is_proven = || {
         let invite = invite.filter(|invite| invite.federation.is_some())?;
-        let verifier = replica.seal_keys().ok()?.mask_verifier(&request.token, invite.verifier.0);
-        let key = exporter(connection, EXPORTER_LABEL, &[]).ok()?;
+        let verifier = replica
+            .seal_keys()
+            .inspect_err(|error| {
+                tracing::debug!(%error, "cannot check the token");
+            })
+            .ok()?
+            .mask_verifier(&request.token, invite.verifier.0);
+        let key = exporter(connection, EXPORTER_LABEL, &[])
+            .inspect_err(|error| {
+                tracing::debug!(%error, "cannot check the token");
+            })
+            .ok()?;
         verify_join_proof(&verifier, &key, &request.profile.id.0, &request.proof).then_some(())
     };
     is_proven().ok_or(LinkError::FederationTokenRefused)

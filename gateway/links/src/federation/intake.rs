@@ -37,7 +37,7 @@ pub(super) async fn run(replica: &ClusterReplica, inbox: &StatementInbox) {
         while let Err(error) = record(replica, &received).await {
             if !std::mem::replace(&mut has_failed, true) {
                 tracing::warn!(
-                    reason = error.reason(),
+                    reason = error.reason().as_str(),
                     "cannot record a change of the federation's members; retrying: {error}"
                 );
             }

@@ -25,7 +25,7 @@ pub(super) async fn run(replica: &ClusterReplica) {
             sleep(2 * CHECK_INTERVAL).await;
         }
         let published = publish(replica).await.inspect_err(|error| {
-            tracing::debug!(reason = error.reason(), "profile not published yet: {error}");
+            tracing::debug!(reason = error.reason().as_str(), "profile not published yet: {error}");
         });
         sleep(CHECK_INTERVAL).await;
         if published.is_ok() && catalog.changed().await.is_err() {

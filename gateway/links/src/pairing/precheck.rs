@@ -110,7 +110,7 @@ mod tests {
     }
 
     fn verdict(token: &LinkToken, now: u64) -> Result<(), &'static str> {
-        precheck(token, &facts("iad", 1), &catalog(), now).map_err(|error| error.reason())
+        precheck(token, &facts("iad", 1), &catalog(), now).map_err(|error| error.reason().as_str())
     }
 
     #[test]

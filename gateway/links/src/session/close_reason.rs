@@ -1,6 +1,7 @@
 //! Close reasons of link connections.
 
 use causeway_gateway_state::link_health::LinkDialFault;
+use causeway_model::ReasonCode;
 use causeway_transport::{FrameError, TlsRefusal, TlsRefusalCause, tls_refusal};
 use causeway_wire::CloseCode;
 
@@ -56,7 +57,7 @@ impl LinkCloseReason {
     pub(super) fn from_frame(error: FrameError) -> Self {
         match error {
             // The `Unlink` message may have been lost. The close code is equally authenticated.
-            FrameError::Connection(_) if error.reason() == CloseCode::LinkRemoved.reason() => {
+            FrameError::Connection(_) if error.reason() == ReasonCode::LinkRemoved => {
                 Self::RemovedByPeer
             }
             FrameError::Codec(error) => Self::Violation(error.to_string()),
@@ -91,12 +92,12 @@ impl LinkCloseReason {
     }
 
     /// Stable reason code for logs.
-    pub(super) fn reason(&self) -> &'static str {
+    pub(super) fn reason(&self) -> ReasonCode {
         match self {
-            Self::RemovedByPeer => CloseCode::LinkRemoved.reason(),
-            Self::IdleTimeout => "silent",
-            Self::WriteTimeout => "write-timeout",
-            Self::DirectAvailable => "direct-again",
+            Self::RemovedByPeer => ReasonCode::LinkRemoved,
+            Self::IdleTimeout => ReasonCode::Silent,
+            Self::WriteTimeout => ReasonCode::WriteTimeout,
+            Self::DirectAvailable => ReasonCode::DirectAgain,
             Self::Lost(error) => error.reason(),
             other => other.close_frame().0.reason(),
         }
@@ -127,7 +128,7 @@ impl LinkCloseReason {
             | Self::Finished => false,
             // During the handshake, QUIC replaces the peer's close code with a generic one.
             Self::Lost(error) => {
-                ![CloseCode::GoingAway.reason(), "closed-by-peer"].contains(&error.reason())
+                ![ReasonCode::GoingAway, ReasonCode::ClosedByPeer].contains(&error.reason())
             }
             _ => true,
         }
@@ -153,15 +154,15 @@ mod tests {
     fn every_close_reason_matches_its_code() {
         let violation = LinkCloseReason::from_frame(FrameError::Codec(CodecError::Length(9)));
         assert_eq!(
-            (violation.reason(), violation.close_frame().0),
+            (violation.reason().as_str(), violation.close_frame().0),
             ("protocol-violation", CloseCode::ProtocolViolation)
         );
         assert!(violation.to_string().contains("frame"), "{violation}");
         assert_eq!(LinkCloseReason::RemovedLocally.close_frame().0, CloseCode::LinkRemoved);
-        assert_eq!(LinkCloseReason::IdleTimeout.reason(), "silent");
+        assert_eq!(LinkCloseReason::IdleTimeout.reason().as_str(), "silent");
         assert_eq!(
             (
-                LinkCloseReason::DirectAvailable.reason(),
+                LinkCloseReason::DirectAvailable.reason().as_str(),
                 LinkCloseReason::DirectAvailable.close_frame().0
             ),
             ("direct-again", CloseCode::GoingAway)
@@ -173,6 +174,6 @@ mod tests {
         );
         let lost = LinkCloseReason::from_frame(FrameError::Truncated);
         assert!(matches!(lost, LinkCloseReason::Lost(_)));
-        assert_eq!(lost.reason(), "truncated");
+        assert_eq!(lost.reason().as_str(), "truncated");
     }
 }

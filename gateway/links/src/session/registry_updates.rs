@@ -57,7 +57,7 @@ pub(super) fn record_confirmation(state: &GatewayState, peer: &LinkedGateway, re
                 "the linked cluster confirmed this cluster's roots"
             ),
             Err(error) => tracing::debug!(
-                cluster = %name, reason = error.reason(),
+                cluster = %name, reason = error.reason().as_str(),
                 "root confirmation not recorded: {error}"
             ),
         }
@@ -92,7 +92,7 @@ pub(super) fn record_facts(
             // Another gateway may have been faster, or there is no leader. Retried while the facts
             // are still new.
             Err(error) => tracing::debug!(
-                %cluster, reason = error.reason(),
+                %cluster, reason = error.reason().as_str(),
                 "facts of a linked cluster not recorded: {error}"
             ),
         }
@@ -122,7 +122,7 @@ pub(super) fn remove_link(state: &GatewayState, peer: &LinkedGateway) {
                 Err(ProposeError::Refused(_)) => return,
                 Err(error) => {
                     tracing::debug!(
-                        %cluster, reason = error.reason(),
+                        %cluster, reason = error.reason().as_str(),
                         "link not removed yet: {error}"
                     )
                 }

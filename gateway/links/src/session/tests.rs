@@ -40,12 +40,15 @@ fn a_hello_with_the_wrong_identity_closes_the_connection() {
     cases[3].cluster.trust_domain = "lhr.mesh".parse().unwrap();
     for case in cases {
         let end = check_hello(&peer(), case, 1000).unwrap_err();
-        assert_eq!(end.reason(), "wrong-identity");
+        assert_eq!(end.reason().as_str(), "wrong-identity");
         assert!(end.to_string().contains("gateway 0000000000000007 of cluster phx"), "{end}");
     }
     let mut long = hello();
     long.version.release = "x".repeat(65);
-    assert_eq!(check_hello(&peer(), long, 1000).unwrap_err().reason(), "protocol-violation");
+    assert_eq!(
+        check_hello(&peer(), long, 1000).unwrap_err().reason().as_str(),
+        "protocol-violation"
+    );
 }
 
 #[tokio::test]

@@ -17,7 +17,7 @@ use causeway_gateway_state::attestor_cache::{
 use causeway_gateway_state::{ClusterReplica, RequestError};
 use causeway_jwt::{JwtError, VerifiedJwt};
 use causeway_model::{
-    Admission, ClusterName, InstanceAttributes, Label, Platform, ServiceName, SpiffeId,
+    Admission, ClusterName, InstanceAttributes, Label, Platform, ReasonCode, ServiceName, SpiffeId,
     TrustDomain, WorkloadId,
 };
 use causeway_transport::Connection;
@@ -82,7 +82,10 @@ impl AttestationMethod for CloudAttestation<'_> {
                 })
             });
         match leaderless {
-            Some(error) => allowed.map_err(|_| error.into()),
+            Some(error) => allowed.map_err(|refusal| {
+                tracing::debug!(%refusal, "this replica refuses, and no leader can confirm that");
+                error.into()
+            }),
             None => allowed,
         }
     }
@@ -136,12 +139,12 @@ impl CloudInstance {
         id: &str,
         terms: InstanceAttributes,
         issued_at: u64,
-    ) -> Result<Self, (&'static str, String)> {
+    ) -> Result<Self, (ReasonCode, String)> {
         if let Some((name, _)) =
             terms.iter().find(|(_, value)| value.is_empty() || value.len() > 200)
         {
             return Err((
-                "no-instance",
+                ReasonCode::NoInstance,
                 format!("the instance's {name} must be 1 to 200 bytes long"),
             ));
         }
@@ -179,7 +182,7 @@ impl AdmissionCandidate {
 struct CloudRejection {
     /// How far verification got. With several attestors, the furthest failure is reported.
     stage: AttestationStage,
-    reason: &'static str,
+    reason: ReasonCode,
     message: String,
     /// Issuer whose keys should be refetched, because the token may be signed with a new key.
     refresh_issuer: Option<String>,
@@ -210,7 +213,7 @@ fn verify(
     let method = presented.method;
     let mut refused = CloudRejection {
         stage: AttestationStage::NoAttestor,
-        reason: "no-attestor",
+        reason: ReasonCode::NoAttestor,
         message: format!(
             "cluster {cluster} has no attestor with spec.{method}: apply an Attestor document \
              (causeway explain attestor), or create a token with causeway token create"
@@ -240,8 +243,8 @@ fn identify(
     active: &ActiveAttestor,
     presented: InstanceEvidence<'_>,
 ) -> Result<CloudInstance, CloudRejection> {
-    let refused = |(reason, cause): (&'static str, String)| CloudRejection {
-        stage: if reason == "other-issuer" {
+    let refused = |(reason, cause): (ReasonCode, String)| CloudRejection {
+        stage: if reason == ReasonCode::OtherIssuer {
             AttestationStage::OtherIssuer
         } else {
             AttestationStage::Evidence
@@ -266,7 +269,7 @@ fn identify(
             azure::identify(&verify_token(&active.name, loaded, presented)?).map_err(refused)
         }
         _ => Err(refused((
-            "method-unknown",
+            ReasonCode::MethodUnknown,
             format!("{} does not support instance identities", presented.method),
         ))),
     }
@@ -314,7 +317,7 @@ fn verify_token(
         let rejection = match (&error, unfetched_uri) {
             (JwtError::UnknownKey { .. }, Some(uri)) => refused(
                 stage,
-                "no-issuer-keys",
+                ReasonCode::NoIssuerKeys,
                 format!(
                     "this gateway has not fetched the keys from {uri} yet; run `causeway check` to \
                      see why"
@@ -345,7 +348,7 @@ fn admission_candidates(
              {{ {} }}",
             terms.join(", ")
         );
-        return Err(refused(AttestationStage::Instance, "not-admitted", message));
+        return Err(refused(AttestationStage::Instance, ReasonCode::NotAdmitted, message));
     };
     let serves =
         |admission: &&&Admission| services.iter().all(|service| admission.may_serve(service));
@@ -365,7 +368,7 @@ fn admission_candidates(
             "attestor {attestor} does not allow {name} to serve {what}: add the service to a \
              spec.allow entry that matches this instance, or stop serving it"
         );
-        return Err(refused(AttestationStage::Service, "service-not-admitted", message));
+        return Err(refused(AttestationStage::Service, ReasonCode::ServiceNotAdmitted, message));
     }
     Ok(candidates)
 }

@@ -11,7 +11,8 @@ use causeway_identity::SVID_TTL;
 use causeway_jwt::{JwksError, JwtError, VerifiedJwt};
 use causeway_model::account::label_of;
 use causeway_model::{
-    ClusterName, JwksUri, Label, ParseError, ServiceName, SpiffeId, TrustDomain, WorkloadId,
+    ClusterName, JwksUri, Label, ParseError, ReasonCode, ServiceName, SpiffeId, TrustDomain,
+    WorkloadId,
 };
 use causeway_transport::Connection;
 use causeway_wire::control::Attest;
@@ -59,7 +60,10 @@ impl AttestationMethod for KubernetesAttestation<'_> {
                 first_allowed(&catalog, accounts.into_iter().map(admission))
             });
         match leaderless {
-            Some(error) => allowed.map_err(|_| error.into()),
+            Some(error) => allowed.map_err(|refusal| {
+                tracing::debug!(%refusal, "this replica refuses, and no leader can confirm that");
+                error.into()
+            }),
             None => allowed,
         }
     }
@@ -155,16 +159,16 @@ impl ServiceAccountError {
         Some(catalog.attestor(attestor)?.platform.issuer()?.issuer.as_str())
     }
 
-    fn reason(&self) -> &'static str {
+    fn reason(&self) -> ReasonCode {
         match self {
-            Self::NoAttestor(_) => "no-attestor",
-            Self::OtherIssuer { .. } => "other-issuer",
+            Self::NoAttestor(_) => ReasonCode::NoAttestor,
+            Self::OtherIssuer { .. } => ReasonCode::OtherIssuer,
             Self::Token { error, .. } => error.reason(),
             Self::Keys { error, .. } => error.reason(),
-            Self::KeysNotFetched { .. } => "no-issuer-keys",
-            Self::NoAccount(_) => "no-service-account",
-            Self::Name(_) => "invalid-value",
-            Self::TooOld(_) => "token-too-old",
+            Self::KeysNotFetched { .. } => ReasonCode::NoIssuerKeys,
+            Self::NoAccount(_) => ReasonCode::NoServiceAccount,
+            Self::Name(_) => ReasonCode::InvalidValue,
+            Self::TooOld(_) => ReasonCode::TokenTooOld,
         }
     }
 }

@@ -6,7 +6,7 @@ use crate::attestation::first_allowed;
 use crate::stream::SidecarSessionError;
 use causeway_catalog::{AdmitWorkload, CommandRefusal};
 use causeway_gateway_state::{ClusterReplica, RequestError, min_enforcing_version};
-use causeway_model::ServiceName;
+use causeway_model::{Backoff, ReasonCode, ServiceName};
 use causeway_wire::control::{Advice, Assigned, AssignedService};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,8 +15,7 @@ use std::time::{Duration, Instant};
 /// Initial delay before retrying a denied assignment. The attestor may get fixed, or the registry
 /// may recover.
 const MIN_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Maximum retry delay. The delay doubles after each attempt.
-const MAX_RETRY_DELAY: Duration = Duration::from_secs(30);
+const RETRY_BACKOFF: Backoff = Backoff::new(MIN_RETRY_DELAY, Duration::from_secs(30));
 
 /// A session's assignment state.
 #[derive(Default)]
@@ -25,10 +24,10 @@ pub(super) struct SessionAssignment {
     pub(super) instance: Option<Arc<str>>,
     /// The last assignment sent.
     sent: Option<Arc<Assigned>>,
-    /// When the next retry is due, and the current delay.
-    retry: Option<(Instant, Duration)>,
+    /// When the next retry is due, and the number of retries before it.
+    retry: Option<(Instant, u32)>,
     /// Denied services already reported to the sidecar, with the reason.
-    denied: BTreeMap<ServiceName, &'static str>,
+    denied: BTreeMap<ServiceName, ReasonCode>,
 }
 
 impl SessionAssignment {
@@ -57,10 +56,11 @@ impl SidecarSession<'_> {
             return Ok(());
         }
         let mut services = Vec::with_capacity(assigned.services.len());
-        let delay = match self.assignment.retry.take() {
-            Some((_, delay)) if same => MAX_RETRY_DELAY.min(delay * 2),
-            _ => MIN_RETRY_DELAY,
+        let retries = match self.assignment.retry.take() {
+            Some((_, retries)) if same => retries.saturating_add(1),
+            _ => 0,
         };
+        let retry_at = now + RETRY_BACKOFF.delay_after(retries);
         let mut denied = BTreeMap::new();
         let (complete, named): (Vec<_>, Vec<_>) =
             assigned.services.iter().partition(|service| service.marks_complete());
@@ -68,7 +68,7 @@ impl SidecarSession<'_> {
             match ensure_may_serve(&self.state.replica, &self.sidecar, &service.name).await {
                 Ok(()) => services.push(service.clone()),
                 Err(RequestError { reason, message }) => {
-                    self.assignment.retry = Some((now + delay, delay));
+                    self.assignment.retry = Some((retry_at, retries));
                     if self.assignment.denied.get(&service.name) != Some(&reason) {
                         self.report_denied(service, reason, &message).await?;
                     }
@@ -101,19 +101,19 @@ impl SidecarSession<'_> {
     async fn report_denied(
         &mut self,
         service: &AssignedService,
-        reason: &str,
+        reason: ReasonCode,
         message: &str,
     ) -> Result<(), SidecarSessionError> {
         let name = &service.name;
         tracing::warn!(
-            workload = %self.sidecar.workload, service = %name, reason,
+            workload = %self.sidecar.workload, service = %name, reason = reason.as_str(),
             "assigned service denied: {message}"
         );
         let message = format!(
             "service {name} is assigned to this workload, but it is not allowed to serve it: \
              {message}"
         );
-        self.out.send(Advice { reason: reason.to_owned(), message }).await
+        self.out.send(Advice { reason: reason.to_string(), message }).await
     }
 }
 

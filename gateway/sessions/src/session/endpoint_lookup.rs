@@ -3,6 +3,7 @@
 use super::SidecarSession;
 use crate::stream::SidecarSessionError;
 use causeway_gateway_state::refusal;
+use causeway_model::ReasonCode;
 use causeway_wire::control::{EndpointIs, FindEndpoint};
 
 impl SidecarSession<'_> {
@@ -15,7 +16,7 @@ impl SidecarSession<'_> {
             None => {
                 let message =
                     format!("no workload in this cluster serves {service} at address {ip}");
-                self.out.send(refusal(request, "endpoint-unknown", message)).await
+                self.out.send(refusal(request, ReasonCode::EndpointUnknown, message)).await
             }
         }
     }

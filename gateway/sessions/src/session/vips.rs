@@ -3,7 +3,7 @@
 use super::SidecarSession;
 use crate::stream::SidecarSessionError;
 use causeway_gateway_state::{RequestError, VipOutcome, VipWaiter};
-use causeway_model::VipName;
+use causeway_model::{ReasonCode, VipName};
 use causeway_wire::control::{AskVip, FindVip, MAX_PENDING_VIP_REQUESTS, VipIs};
 use tokio::sync::mpsc;
 
@@ -66,7 +66,7 @@ impl SidecarSession<'_> {
                 "{MAX_PENDING_VIP_REQUESTS} virtual address requests from this sidecar are waiting \
                  for the registry: try again later"
             );
-            return Err(RequestError::new("overloaded", message));
+            return Err(RequestError::new(ReasonCode::Overloaded, message));
         }
         let (reply, _) =
             self.vips.replies.get_or_insert_with(|| mpsc::channel(MAX_PENDING_VIP_REQUESTS));

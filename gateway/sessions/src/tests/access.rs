@@ -140,7 +140,7 @@ async fn a_sidecar_without_policy_support_cannot_serve_a_protected_service() {
     let mut again = of_release(&gateway, old, workload).await;
     again.send(serving(2)).await;
     let refused = again.receive(|message| match message {
-        ToSidecar::Refused(refused) => Some((refused.request, refused.reason)),
+        ToSidecar::Refused(refused) => Some((refused.request, refused.reason.to_string())),
         _ => None,
     });
     assert_eq!(refused.await, (2, "sidecar-too-old".into()));
@@ -182,7 +182,7 @@ async fn deny_rules_on_nested_claims_require_a_sidecar_that_supports_them() {
     let mut again = of_release(&gateway, version, workload).await;
     again.send(serving(4)).await;
     let refused = again.receive(|message| match message {
-        ToSidecar::Refused(refused) => Some((refused.request, refused.reason)),
+        ToSidecar::Refused(refused) => Some((refused.request, refused.reason.to_string())),
         _ => None,
     });
     assert_eq!(refused.await, (4, "sidecar-too-old".into()));

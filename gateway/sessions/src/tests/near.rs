@@ -134,7 +134,7 @@ async fn every_endpoint_is_found_by_its_address() {
         sidecar.send(FindEndpoint { request, service, ip: ip(n) }).await;
         let told = sidecar.receive(|message| match message {
             ToSidecar::EndpointIs(is) => Some((is.request, Ok(is.endpoint.instance))),
-            ToSidecar::Refused(refused) => Some((refused.request, Err(refused.reason))),
+            ToSidecar::Refused(refused) => Some((refused.request, Err(refused.reason.to_string()))),
             _ => None,
         });
         let (answered, told) = told.await;

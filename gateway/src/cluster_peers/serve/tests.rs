@@ -109,7 +109,7 @@ async fn vote(client: &Client) -> String {
     )
     .await
     {
-        Err(RaftCallError::Refused { reason, .. }) => reason,
+        Err(RaftCallError::Refused { reason, .. }) => reason.to_string(),
         other => panic!("{other:?}"),
     }
 }
@@ -121,7 +121,7 @@ async fn renewed(client: &Client) -> String {
         Ok(PeerMessage::Renewed(renewed)) => {
             Svid::new(renewed.chain, key).unwrap().id().path().to_owned()
         }
-        Err(RaftCallError::Refused { reason, .. }) => reason,
+        Err(RaftCallError::Refused { reason, .. }) => reason.to_string(),
         other => panic!("{other:?}"),
     }
 }
@@ -160,7 +160,7 @@ async fn a_gateway_is_served_while_unknown_but_not_after_removal() {
     };
     tokio::time::timeout(SOON, good).await.unwrap();
     let gateway = sibling(&fixture, GatewayRole::Gateway, node).await;
-    assert_eq!(vote(&gateway).await, GATEWAY_REMOVED);
+    assert_eq!(vote(&gateway).await, "gateway-removed");
     assert_eq!(renewed(&gateway).await, "gateway-unknown");
     fixture.stop().await;
 }
@@ -181,7 +181,7 @@ async fn a_forwarder_can_only_renew_as_a_forwarder() {
     let raised = causeway_wire::peer::UpdateFacts { facts: facts(node, GatewayRole::Gateway) };
     for client in [&forwarder, &posing] {
         match exchange(&client.connection, raised.clone().into()).await {
-            Err(RaftCallError::Refused { reason, .. }) => assert_eq!(reason, "wrong-role"),
+            Err(RaftCallError::Refused { reason, .. }) => assert_eq!(reason.as_str(), "wrong-role"),
             other => panic!("{other:?}"),
         }
     }
@@ -268,7 +268,7 @@ async fn join(
     };
     match exchange(&client.connection, join.into()).await {
         Ok(PeerMessage::Joined(_)) => "joined".into(),
-        Err(RaftCallError::Refused { reason, .. }) => reason,
+        Err(RaftCallError::Refused { reason, .. }) => reason.to_string(),
         other => panic!("{other:?}"),
     }
 }

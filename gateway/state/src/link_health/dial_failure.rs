@@ -1,10 +1,10 @@
 //! Why a gateway of a linked cluster could not be dialed.
 
+use causeway_model::ReasonCode;
 use causeway_transport::{
     ConnectionError, HandshakeAttemptError, HappyEyeballsError, TlsRefusal, TlsRefusalCause,
     close_reason, tls_refusal,
 };
-use causeway_wire::CloseCode;
 use std::fmt::Display;
 
 /// What a failed dial shows, from the most conclusive to the least.
@@ -50,7 +50,7 @@ impl From<TlsRefusal> for LinkDialFault {
 
 impl From<&ConnectionError> for LinkDialFault {
     fn from(error: &ConnectionError) -> Self {
-        if close_reason(error) == CloseCode::NotLinked.reason() {
+        if close_reason(error) == ReasonCode::NotLinked {
             return Self::NotLinked;
         }
         tls_refusal(error).map_or(Self::Unknown, Self::from)

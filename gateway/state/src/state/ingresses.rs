@@ -3,10 +3,10 @@
 //! It is not replicated or stored, because the platform is its source and it has private keys.
 
 use crate::RequestError;
-use causeway_model::ServiceName;
 use causeway_model::ingress::{
     self, IngressChanges, IngressEntries, MAX_ENTRY_BYTES, MAX_TOTAL_BYTES,
 };
+use causeway_model::{ReasonCode, ServiceName};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -57,5 +57,5 @@ impl IngressTable {
 }
 
 fn too_large(what: &str, size: usize, limit: usize) -> RequestError {
-    RequestError::new("invalid", format!("{what} has {size} bytes; the limit is {limit}"))
+    RequestError::new(ReasonCode::Invalid, format!("{what} has {size} bytes; the limit is {limit}"))
 }

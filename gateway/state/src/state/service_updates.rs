@@ -19,7 +19,7 @@ use super::service_index::ServiceIndex;
 use crate::RequestError;
 use causeway_catalog::{Catalog, CatalogEvent, EventReplay};
 use causeway_inventory::InventoryChange;
-use causeway_model::{ClusterId, Revision, ServiceName, WorkloadId};
+use causeway_model::{ClusterId, ReasonCode, Revision, ServiceName, WorkloadId};
 use causeway_runtime::logs;
 use causeway_wire::telemetry::Taps;
 use causeway_wire::telemetry::siblings::RelayedLogFilter;
@@ -157,7 +157,7 @@ impl ChangeFeed {
         }
         let duration = Duration::from_secs(request.change.seconds.into());
         logs::override_filter(&request.change.filter, duration)
-            .map_err(|error| RequestError::new("invalid", error.to_string()))
+            .map_err(|error| RequestError::new(ReasonCode::Invalid, error.to_string()))
     }
 }
 

@@ -63,7 +63,9 @@ impl SidecarStatuses {
         identity: SpiffeId,
         mut status: SidecarStatus,
     ) {
-        let problems = status.problems.iter_mut().flat_map(|p| [&mut p.reason, &mut p.text]);
+        let problems = status.problems.iter_mut().flat_map(|problem| {
+            problem.reason.unknown_mut().into_iter().chain([&mut problem.text])
+        });
         for text in problems.chain([&mut status.host, &mut status.log_filter]) {
             *text = bounded_text(text);
         }

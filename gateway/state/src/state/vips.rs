@@ -7,7 +7,7 @@
 use super::{ClusterReplica, LinkTable};
 use crate::request_error::RequestError;
 use causeway_catalog::{AllocateVips, Catalog, CommandOutcome, CommandRefusal, MAX_VIP_BATCH};
-use causeway_model::{Revision, Vip, VipName};
+use causeway_model::{ReasonCode, Revision, Vip, VipName};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -66,7 +66,7 @@ impl VipQueue {
                 "{MAX_WAITING} virtual address requests are waiting for the registry: try again \
                  later"
             );
-            return Err(RequestError::new("overloaded", message));
+            return Err(RequestError::new(ReasonCode::Overloaded, message));
         }
         waiting.count += 1;
         waiting.by_name.entry(name).or_default().push(waiter);
@@ -122,7 +122,7 @@ impl VipAllocator {
         self.ready_catalog()?.vip_name(vip).ok_or_else(|| {
             let message =
                 format!("no name has the virtual address {vip}: resolve the service name again");
-            RequestError::new("vip-unknown", message)
+            RequestError::new(ReasonCode::VipUnknown, message)
         })
     }
 
@@ -198,7 +198,7 @@ impl VipAllocator {
                 Err(failed) => {
                     tracing::warn!(
                         names = requests.len(),
-                        reason = failed.reason,
+                        reason = failed.reason.as_str(),
                         "virtual address allocation failed: {}",
                         failed.message
                     );
@@ -227,20 +227,20 @@ impl VipAllocator {
             Err(_) if self.replica.registry.status().leader.is_none() => {
                 let message = "the registry has no leader: new virtual addresses cannot be \
                     allocated until a majority of its gateways is back; existing ones keep working";
-                return Err(RequestError::new("no-quorum", message));
+                return Err(RequestError::new(ReasonCode::NoQuorum, message));
             }
             Err(_) => {
                 let message = format!(
                     "the registry did not allocate a virtual address within {ALLOCATE_TIMEOUT:?}: \
                      try again"
                 );
-                return Err(RequestError::new("timeout", message));
+                return Err(RequestError::new(ReasonCode::Timeout, message));
             }
         };
         match proposed.outcome {
             CommandOutcome::Vips { vips } if vips.len() == count => Ok((proposed.revision, vips)),
             _ => Err(RequestError::new(
-                "internal",
+                ReasonCode::Internal,
                 "unexpected response from the registry: try again",
             )),
         }
@@ -259,7 +259,7 @@ fn not_offered(name: &VipName) -> RequestError {
              sidecar that serves it, or export it from the cluster that does"
         ),
     };
-    RequestError::new("service-unknown", message)
+    RequestError::new(ReasonCode::ServiceUnknown, message)
 }
 
 /// The revision, and one result per requested name.

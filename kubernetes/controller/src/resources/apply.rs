@@ -73,7 +73,7 @@ fn record_outcomes(
         outcomes[*index] = match document {
             _ if !mistakes.is_empty() => rejected(&mistakes).into(),
             Some(document) if document.state == ApplyProgress::Failed => {
-                ObjectRejection::new(&problem.reason, problem.message.clone()).into()
+                ObjectRejection::new(problem.reason.as_str(), problem.message.clone()).into()
             }
             Some(document) if document.state == ApplyProgress::Done => accepted(document.clone()),
             _ => {

@@ -4,7 +4,7 @@
 use super::translate::DocumentId;
 use crate::admin::{GatewayAdminApi, GatewayAdminError};
 use causeway_api::text::join_limited;
-use causeway_api::{FederationInfo, LinkInfo};
+use causeway_api::{FederationInfo, LinkInfo, LinkState, MemberState};
 use k8s_openapi::api::core::v1::Secret;
 use kube::Api;
 use kube::core::DynamicObject;
@@ -32,7 +32,9 @@ pub(super) async fn pending(
     let pending = match &*id.kind {
         "Link" => {
             let link = admin.get::<LinkInfo>(&format!("/v1/links/{}", id.name)).await;
-            link.map(|link| (link.state != "up").then(|| format!("the link is {}", link.state)))
+            link.map(|link| {
+                (link.state != LinkState::Up).then(|| format!("the link is {}", link.state))
+            })
         }
         "Federation" => admin.get("/v1/federation").await.map(|found| isolation(&found)),
         _ => Ok(None),
@@ -52,7 +54,7 @@ fn isolation(federation: &FederationInfo) -> Option<String> {
         5,
         ", ",
     );
-    let is_connected = federation.members.iter().any(|member| member.state == "up");
+    let is_connected = federation.members.iter().any(|member| member.state == MemberState::Up);
     (!is_connected && !missing.is_empty()).then(|| format!("no member is connected: {missing}"))
 }
 
@@ -66,7 +68,7 @@ mod tests {
         let pending = |states: &[&str]| {
             let members = states.iter().map(|state| FederationMemberInfo {
                 cluster: "phx".to_owned(),
-                state: (*state).to_owned(),
+                state: (*state).into(),
                 ..FederationMemberInfo::default()
             });
             isolation(&FederationInfo { members: members.collect(), ..FederationInfo::default() })

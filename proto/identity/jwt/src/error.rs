@@ -2,6 +2,7 @@
 //! token.
 
 use crate::MAX_TOKEN_LEN;
+use causeway_model::ReasonCode;
 
 /// Why a key set is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -57,14 +58,14 @@ pub enum JwksError {
 
 impl JwksError {
     /// A stable reason code for logs and metrics.
-    pub fn reason(&self) -> &'static str {
+    pub fn reason(&self) -> ReasonCode {
         match self {
-            Self::TooLong { .. } => "key-set-too-long",
-            Self::Json { .. } => "bad-key-set",
-            Self::TooMany { .. } => "too-many-keys",
-            Self::Empty => "no-keys",
-            Self::DuplicateKid { .. } => "duplicate-kid",
-            Self::Key { .. } => "bad-key",
+            Self::TooLong { .. } => ReasonCode::KeySetTooLong,
+            Self::Json { .. } => ReasonCode::BadKeySet,
+            Self::TooMany { .. } => ReasonCode::TooManyKeys,
+            Self::Empty => ReasonCode::NoKeys,
+            Self::DuplicateKid { .. } => ReasonCode::DuplicateKid,
+            Self::Key { .. } => ReasonCode::BadKey,
         }
     }
 }
@@ -148,18 +149,18 @@ pub enum JwtError {
 
 impl JwtError {
     /// A stable reason code for logs and metrics.
-    pub fn reason(&self) -> &'static str {
+    pub fn reason(&self) -> ReasonCode {
         match self {
-            Self::TooLong { .. } => "token-too-long",
-            Self::Malformed { .. } => "no-token",
-            Self::Claim { .. } => "bad-claim",
-            Self::WrongIssuer { .. } => "other-issuer",
-            Self::UnknownKey { .. } => "unknown-key",
-            Self::WrongAlgorithm { .. } => "other-algorithm",
-            Self::BadSignature => "bad-signature",
-            Self::WrongAudience { .. } => "other-audience",
-            Self::Expired { .. } => "expired",
-            Self::NotYetValid { .. } => "not-yet-valid",
+            Self::TooLong { .. } => ReasonCode::TokenTooLong,
+            Self::Malformed { .. } => ReasonCode::NoToken,
+            Self::Claim { .. } => ReasonCode::BadClaim,
+            Self::WrongIssuer { .. } => ReasonCode::OtherIssuer,
+            Self::UnknownKey { .. } => ReasonCode::UnknownKey,
+            Self::WrongAlgorithm { .. } => ReasonCode::OtherAlgorithm,
+            Self::BadSignature => ReasonCode::BadSignature,
+            Self::WrongAudience { .. } => ReasonCode::OtherAudience,
+            Self::Expired { .. } => ReasonCode::Expired,
+            Self::NotYetValid { .. } => ReasonCode::NotYetValid,
         }
     }
 }

@@ -189,7 +189,7 @@ mod tests {
         store.set(good.clone()).unwrap();
         let mut bad = bundle("phx.mesh");
         bad.roots.clear();
-        assert_eq!(store.set(bad.clone()).unwrap_err().reason(), "bad-bundle");
+        assert_eq!(store.set(bad.clone()).unwrap_err().reason().as_str(), "bad-bundle");
         assert!(store.replace_all(vec![bad]).is_err());
         assert_eq!(store.domains(), [good.trust_domain]);
     }

@@ -228,7 +228,7 @@ mod tests {
     fn unusable_keys_are_refused_with_the_cause() {
         let cause = |text: &str| {
             let error = CaKey::from_pem(text).unwrap_err();
-            assert_eq!(error.reason(), "bad-ca-key");
+            assert_eq!(error.reason().as_str(), "bad-ca-key");
             error.to_string()
         };
         let rsa = [

@@ -83,7 +83,7 @@ fn foreign_ids_are_refused() {
     let csr = KeyPair::generate().unwrap().csr().unwrap();
     for id in ["spiffe://phx.mesh/ns/a/sa/b", "spiffe://iad.mesh"] {
         let error = ca.sign_svid(&csr, &id.parse().unwrap(), now(), HOUR).unwrap_err();
-        assert_eq!(error.reason(), "foreign-id");
+        assert_eq!(error.reason().as_str(), "foreign-id");
     }
 }
 
@@ -115,14 +115,14 @@ fn nothing_outlives_the_root() {
     assert_eq!(CertInfo::parse(&chain[0]).unwrap().not_after, ca.expires());
     for (when, ttl) in [(ca.expires(), HOUR), (now(), Duration::ZERO)] {
         assert_eq!(
-            ca.sign_svid(&csr, &gateway(&ca), when, ttl).unwrap_err().reason(),
+            ca.sign_svid(&csr, &gateway(&ca), when, ttl).unwrap_err().reason().as_str(),
             "bad-lifetime"
         );
     }
     let never = ClusterCa::create(ca.trust_domain(), timestamp::from_unix(0)).unwrap_err();
-    assert_eq!(never.reason(), "bad-lifetime");
+    assert_eq!(never.reason().as_str(), "bad-lifetime");
     let absurd = ca.sign_svid(&csr, &gateway(&ca), now(), Duration::MAX).unwrap_err();
-    assert_eq!(absurd.reason(), "bad-lifetime");
+    assert_eq!(absurd.reason().as_str(), "bad-lifetime");
 }
 
 #[test]
@@ -132,7 +132,7 @@ fn a_stored_ca_signs_again() {
     assert_eq!((again.trust_domain(), again.expires()), (ca.trust_domain(), ca.expires()));
     let other = KeyPair::generate().unwrap();
     let error = ClusterCa::from_parts(ca.root_der(), &other.pkcs8()).unwrap_err();
-    assert_eq!(error.reason(), "key-mismatch");
+    assert_eq!(error.reason().as_str(), "key-mismatch");
     let leaf = again.sign_svid(&other.csr().unwrap(), &gateway(&ca), now(), HOUR).unwrap();
     let error = ClusterCa::from_parts(&leaf[0], &other.pkcs8()).unwrap_err();
     assert!(error.to_string().contains("not a CA"), "{error}");
@@ -151,6 +151,6 @@ fn web_names_are_checked() {
         CertInfo::parse(&chain[0]).unwrap().svid_id().is_err_and(|e| e.contains("0 URI names"))
     );
     for bad in [&[][..], &["a b"], &["spiffe://iad.mesh/x"], &["host:443"], &[""], &["a"; 65]] {
-        assert_eq!(sign(bad).unwrap_err().reason(), "bad-web-name", "{bad:?}");
+        assert_eq!(sign(bad).unwrap_err().reason().as_str(), "bad-web-name", "{bad:?}");
     }
 }

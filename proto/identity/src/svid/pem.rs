@@ -101,15 +101,15 @@ mod tests {
     fn corrupt_files_are_refused() {
         let text = svid().to_pem();
         let (cert, key) = text.split_at(text.find("-----BEGIN PRIVATE").unwrap());
-        assert_eq!(Svid::from_pem("").unwrap_err().reason(), "bad-stored-svid");
-        assert_eq!(Svid::from_pem(cert).unwrap_err().reason(), "bad-stored-svid");
-        assert_eq!(Svid::from_pem(key).unwrap_err().reason(), "bad-certificate");
+        assert_eq!(Svid::from_pem("").unwrap_err().reason().as_str(), "bad-stored-svid");
+        assert_eq!(Svid::from_pem(cert).unwrap_err().reason().as_str(), "bad-stored-svid");
+        assert_eq!(Svid::from_pem(key).unwrap_err().reason().as_str(), "bad-certificate");
         assert_eq!(
-            Svid::from_pem(&text[..text.len() / 2]).unwrap_err().reason(),
+            Svid::from_pem(&text[..text.len() / 2]).unwrap_err().reason().as_str(),
             "bad-stored-svid"
         );
         assert_eq!(
-            Svid::from_pem(&"x".repeat(MAX_PEM_LEN + 1)).unwrap_err().reason(),
+            Svid::from_pem(&"x".repeat(MAX_PEM_LEN + 1)).unwrap_err().reason().as_str(),
             "bad-stored-svid"
         );
     }

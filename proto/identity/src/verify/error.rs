@@ -1,7 +1,7 @@
 //! Peer verification errors, with messages for the operator.
 
 use crate::timestamp::{distance, from_unix, to_date, to_rfc3339};
-use causeway_model::{SpiffeId, TrustDomain};
+use causeway_model::{ReasonCode, SpiffeId, TrustDomain};
 use std::time::SystemTime;
 
 /// Why a peer is not trusted.
@@ -120,19 +120,19 @@ pub enum VerifyError {
 
 impl VerifyError {
     /// A stable reason code for logs and metrics.
-    pub fn reason(&self) -> &'static str {
+    pub fn reason(&self) -> ReasonCode {
         match self {
-            Self::NoCertificate => "no-certificate",
-            Self::NotSpiffe { .. } => "not-spiffe",
-            Self::UnknownTrustDomain { .. } => "unknown-trust-domain",
-            Self::Expired { .. } => "certificate-expired",
-            Self::NotYetValid { .. } => "certificate-not-yet-valid",
-            Self::BadSignature { .. } => "bad-signature",
-            Self::Revoked { .. } | Self::SignerRevoked { .. } => "revoked",
-            Self::Chain { .. } => "bad-chain",
-            Self::WrongIdentity { .. } => "wrong-identity",
-            Self::WrongRole { .. } => "wrong-role",
-            Self::WrongFingerprint { .. } => "wrong-fingerprint",
+            Self::NoCertificate => ReasonCode::NoCertificate,
+            Self::NotSpiffe { .. } => ReasonCode::NotSpiffe,
+            Self::UnknownTrustDomain { .. } => ReasonCode::UnknownTrustDomain,
+            Self::Expired { .. } => ReasonCode::CertificateExpired,
+            Self::NotYetValid { .. } => ReasonCode::CertificateNotYetValid,
+            Self::BadSignature { .. } => ReasonCode::BadSignature,
+            Self::Revoked { .. } | Self::SignerRevoked { .. } => ReasonCode::Revoked,
+            Self::Chain { .. } => ReasonCode::BadChain,
+            Self::WrongIdentity { .. } => ReasonCode::WrongIdentity,
+            Self::WrongRole { .. } => ReasonCode::WrongRole,
+            Self::WrongFingerprint { .. } => ReasonCode::WrongFingerprint,
         }
     }
 

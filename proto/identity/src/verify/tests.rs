@@ -26,7 +26,7 @@ fn store(cas: &[&ClusterCa]) -> BundleStore {
 }
 
 fn reason(result: Result<SpiffeId, VerifyError>) -> &'static str {
-    result.map_or_else(|e| e.reason(), |_| "ok")
+    result.map_or_else(|e| e.reason().as_str(), |_| "ok")
 }
 
 #[test]
@@ -62,7 +62,7 @@ fn each_trust_domain_is_verified_by_its_own_roots() {
     assert_eq!(id.to_string(), "spiffe://phx.mesh/ns/a/sa/b");
     assert_eq!(reason(check(&both, &issue(&posing, "/ns/a/sa/b"))), "bad-signature");
     let unknown = check(&store(&[&iad]), &issue(&phx, "/ns/a/sa/b")).unwrap_err();
-    assert_eq!(unknown.reason(), "unknown-trust-domain");
+    assert_eq!(unknown.reason().as_str(), "unknown-trust-domain");
     assert!(unknown.to_string().contains("this process trusts iad.mesh"), "{unknown}");
     assert!(!unknown.peer_message().contains("iad.mesh"), "{}", unknown.peer_message());
     both.remove(phx.trust_domain());

@@ -34,7 +34,7 @@ fn forge(
 
 fn verify(bundles: &BundleStore, chain: &[CertificateDer<'_>]) -> &'static str {
     verify_chain(bundles, chain, CertUsage::Server, SystemTime::now())
-        .map_or_else(|e| e.reason(), |_| "ok")
+        .map_or_else(|e| e.reason().as_str(), |_| "ok")
 }
 
 #[test]

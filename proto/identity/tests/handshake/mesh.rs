@@ -75,7 +75,7 @@ fn an_unknown_trust_domain_is_refused_by_either_side() {
     let by_client =
         handshake(&client(rule, &only_iad, &caller), &server(&callee, &both)).err().unwrap();
     let Failed::Client(error) = &by_client else { panic!("{by_client:?}") };
-    assert_eq!(verify_error(error).unwrap().reason(), "unknown-trust-domain");
+    assert_eq!(verify_error(error).unwrap().reason().as_str(), "unknown-trust-domain");
 }
 
 #[test]

@@ -14,8 +14,11 @@ fn admin(ca: &ClusterCa) -> Arc<ServerConfig> {
     let names = ["admin.iad.example".to_owned(), "127.0.0.1".to_owned()];
     let chain = ca.sign_web(&key.csr().unwrap(), &names, SystemTime::now(), HOUR).unwrap();
     let other = KeyPair::generate().unwrap();
-    assert_eq!(web_server_config(chain.clone(), &other).unwrap_err().reason(), "key-mismatch");
-    assert_eq!(web_server_config(vec![], &other).unwrap_err().reason(), "tls-config");
+    assert_eq!(
+        web_server_config(chain.clone(), &other).unwrap_err().reason().as_str(),
+        "key-mismatch"
+    );
+    assert_eq!(web_server_config(vec![], &other).unwrap_err().reason().as_str(), "tls-config");
     web_server_config(chain, &key).unwrap()
 }
 

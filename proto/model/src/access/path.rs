@@ -8,8 +8,8 @@
 //! Where applications disagree, deny rules use [`PathPattern::matches_leniently`].
 
 use super::checked_text;
-use crate::ParseError;
 use crate::text::text_form;
+use crate::{ParseError, ReasonCode};
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -41,8 +41,8 @@ pub enum RequestPathError {
 
 impl RequestPathError {
     /// A stable reason code for logs, metrics and responses.
-    pub fn reason(self) -> &'static str {
-        "bad-path"
+    pub fn reason(self) -> ReasonCode {
+        ReasonCode::BadPath
     }
 }
 

@@ -1,6 +1,7 @@
 //! Applies header modifiers and URL rewrites.
 
 use super::compiler::RouteCompiler;
+use causeway_model::ReasonCode;
 use causeway_model::route::{
     Filters, HeaderEntry as Written, HeaderModifier, PathModifier, UrlRewrite,
 };
@@ -22,8 +23,8 @@ pub struct RewriteError {
 
 impl RewriteError {
     /// A stable reason code for logs, metrics and responses.
-    pub fn reason(&self) -> &'static str {
-        "rewrite-failed"
+    pub fn reason(&self) -> ReasonCode {
+        ReasonCode::RewriteFailed
     }
 }
 

@@ -17,7 +17,7 @@ fn forwarded(method: &str, target: &str) -> String {
     let request = AccessRequest::new(&method, &uri, &headers, &claims);
     match (request.path(), request.path_error()) {
         (Some(path), _) => path.to_string(),
-        (None, Some(why)) => why.reason().to_owned(),
+        (None, Some(why)) => why.reason().as_str().to_owned(),
         (None, None) => "-".to_owned(),
     }
 }

@@ -1,69 +1,83 @@
 //! Who is responsible for a failure. It follows from the reason, so it is the same in every view.
 
-/// The reason of a call whose caller gave up before a response was due.
-pub const CANCELLED: &str = "cancelled";
-/// The reason of a call whose caller gave up because the application did not respond.
-pub const NO_RESPONSE: &str = "no-response";
+use causeway_model::ReasonCode;
 
-/// The party that must change something to prevent a failure.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum ResponsibleParty {
-    /// The calling application.
-    Client,
-    /// The called application.
-    Application,
-    /// An access policy, export or route.
-    Policy,
-    /// A sidecar or gateway, or its host.
-    Mesh,
-    /// The network between them.
-    Network,
+causeway_model::text_enum! {
+    /// The party that must change something to prevent a failure.
+    pub enum ResponsibleParty {
+        /// The calling application.
+        Client = "client",
+        /// The called application.
+        Application = "application",
+        /// An access policy, export or route.
+        Policy = "policy",
+        /// A sidecar or gateway, or its host.
+        Mesh = "mesh",
+        /// The network between them.
+        Network = "network",
+    }
 }
 
 impl ResponsibleParty {
     /// The party behind a [`FailureCount::reason`](super::FailureCount::reason).
     pub fn of(reason: &str) -> Self {
+        if let Some(reason) = ReasonCode::from_text(reason) {
+            return Self::of_code(reason);
+        }
+        // A status, or a reason of a later release.
+        match reason.split_once('-') {
+            Some(("http" | "grpc" | "upstream", _)) => Self::Application,
+            _ => Self::Mesh,
+        }
+    }
+
+    pub(super) fn of_code(reason: ReasonCode) -> Self {
         match reason {
-            CANCELLED | "bad-request" | "bad-path" | "misdirected" | "body-too-large"
-            | "head-too-large" | "header-timeout" | "unknown-coding" | "not-captured"
-            | "service-unknown" | "port-unknown" | "vip-unknown" => Self::Client,
-            NO_RESPONSE | "request-timeout" | "deadline-exceeded" | "tcp-reset" | "no-endpoint"
-            | "draining" | "outside-reset" => Self::Application,
-            "denied" | "not-exported" | "not-a-workload" | "revoked" | "invalid-token"
-            | "link-removed" | "outside-mesh" | "no-route" | "rate-limited" | "fault-injected"
-            | "circuit-open" | "max-requests" | "concurrency-limit" | "max-connections"
-            | "rewrite-failed" | "egress-denied" | "auth-denied" | "auth-unavailable" => {
-                Self::Policy
-            }
-            "timed-out"
-            | "connect-timeout"
-            | "no-gateway"
-            | "silent"
-            | "hello-timeout"
-            | "outside-unreachable" => Self::Network,
-            _ => match reason.split_once('-') {
-                Some(("http" | "grpc" | "upstream", _)) => Self::Application,
-                _ => Self::Mesh,
-            },
+            ReasonCode::Cancelled
+            | ReasonCode::BadRequest
+            | ReasonCode::BadPath
+            | ReasonCode::Misdirected
+            | ReasonCode::BodyTooLarge
+            | ReasonCode::HeadTooLarge
+            | ReasonCode::HeaderTimeout
+            | ReasonCode::UnknownCoding
+            | ReasonCode::NotCaptured
+            | ReasonCode::ServiceUnknown
+            | ReasonCode::PortUnknown
+            | ReasonCode::VipUnknown => Self::Client,
+            ReasonCode::NoResponse
+            | ReasonCode::RequestTimeout
+            | ReasonCode::DeadlineExceeded
+            | ReasonCode::TcpReset
+            | ReasonCode::NoEndpoint
+            | ReasonCode::Draining
+            | ReasonCode::OutsideReset => Self::Application,
+            ReasonCode::Denied
+            | ReasonCode::NotExported
+            | ReasonCode::NotAWorkload
+            | ReasonCode::Revoked
+            | ReasonCode::InvalidToken
+            | ReasonCode::LinkRemoved
+            | ReasonCode::OutsideMesh
+            | ReasonCode::NoRoute
+            | ReasonCode::RateLimited
+            | ReasonCode::FaultInjected
+            | ReasonCode::CircuitOpen
+            | ReasonCode::MaxRequests
+            | ReasonCode::ConcurrencyLimit
+            | ReasonCode::MaxConnections
+            | ReasonCode::RewriteFailed
+            | ReasonCode::EgressDenied
+            | ReasonCode::AuthDenied
+            | ReasonCode::AuthUnavailable => Self::Policy,
+            ReasonCode::TimedOut
+            | ReasonCode::ConnectTimeout
+            | ReasonCode::NoGateway
+            | ReasonCode::Silent
+            | ReasonCode::HelloTimeout
+            | ReasonCode::OutsideUnreachable => Self::Network,
+            _ if reason.is_upstream_failure() => Self::Application,
+            _ => Self::Mesh,
         }
     }
-
-    /// Its name in metrics, logs and the admin API.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Client => "client",
-            Self::Application => "application",
-            Self::Policy => "policy",
-            Self::Mesh => "mesh",
-            Self::Network => "network",
-        }
-    }
-}
-
-/// Whether a failure with `reason` means that the application took too long to respond.
-pub fn is_response_timeout(reason: &str) -> bool {
-    matches!(
-        reason,
-        NO_RESPONSE | "request-timeout" | "deadline-exceeded" | "upstream-timeout" | "grpc-4"
-    )
 }

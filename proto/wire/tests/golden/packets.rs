@@ -187,7 +187,7 @@ fn read_codes(table: &str) -> Result<(), String> {
     for line in table.lines() {
         let (number, word) = line.split_once(' ').ok_or("not a number and a word")?;
         let code = CloseCode::from_code(number.parse().map_err(|_| "not a number")?);
-        same(&code.map(CloseCode::reason), &Some(word))?;
+        same(&code.map(|code| code.reason().as_str()), &Some(word))?;
     }
     Ok(())
 }

@@ -30,7 +30,7 @@ fn a_policy_is_found_by_its_services_until_it_is_removed() {
     r.ok(RemoveAccessPolicy { name: parsed("a.ops") });
     assert!(names(&r, "db.bank").is_empty());
     assert_eq!(
-        r.refuse(RemoveAccessPolicy { name: parsed("a.ops") }).reason(),
+        r.refuse(RemoveAccessPolicy { name: parsed("a.ops") }).reason().as_str(),
         "access-policy-unknown"
     );
 }
@@ -46,13 +46,13 @@ fn policies_per_service_are_limited() {
     r.ok(access("last.ops", "web.shop", ENFORCE));
     for target in ["web.shop", "*.shop"] {
         assert_eq!(
-            r.refuse(access("more.ops", target, ENFORCE)).reason(),
+            r.refuse(access("more.ops", target, ENFORCE)).reason().as_str(),
             "limit-reached",
             "{target}"
         );
     }
     r.ok(access("other.ops", "pay.shop", ENFORCE));
-    assert_eq!(r.refuse(access("other.ops", "*.shop", ENFORCE)).reason(), "limit-reached");
+    assert_eq!(r.refuse(access("other.ops", "*.shop", ENFORCE)).reason().as_str(), "limit-reached");
     // An existing policy can still be changed, including between a service and a wildcard target.
     r.ok(access("last.ops", "*.shop", ENFORCE));
     r.ok(access("last.ops", "web.shop", AccessMode::DryRun));
@@ -65,7 +65,7 @@ fn a_conditional_change_fails_if_the_policy_changed() {
     let change = |was, mode| ChangeIf { was, change: access("a.ops", "web.shop", mode).into() };
     r.ok(change(Precondition::AccessPolicy(None), ENFORCE));
     assert_eq!(
-        r.refuse(change(Precondition::AccessPolicy(None), AccessMode::DryRun)).reason(),
+        r.refuse(change(Precondition::AccessPolicy(None), AccessMode::DryRun)).reason().as_str(),
         "resource-changed"
     );
     r.ok(change(

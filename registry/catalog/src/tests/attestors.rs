@@ -27,7 +27,7 @@ fn a_removed_attestor_admits_no_workload_and_evicts_none() {
     r.ok(attestor("oke", "web", &["web.shop"]));
     r.ok(admit("web", &["web.shop"]));
     r.ok(RemoveAttestor { name: parsed("oke") });
-    assert_eq!(r.refuse(admit("web", &["web.shop"])).reason(), "attestor-unknown");
+    assert_eq!(r.refuse(admit("web", &["web.shop"])).reason().as_str(), "attestor-unknown");
     assert!(r.catalog.may_serve(&identity("web"), &parsed("web.shop")).is_ok());
 }
 
@@ -36,7 +36,7 @@ fn evidence_from_before_a_revocation_is_refused() {
     let mut r = Replica::new();
     r.ok(attestor("oke", "web", &["web.shop"]));
     r.ok(revoke("web"));
-    assert_eq!(r.refuse(admit("web", &[])).reason(), "evidence-revoked");
+    assert_eq!(r.refuse(admit("web", &[])).reason().as_str(), "evidence-revoked");
     r.ok(AdmitWorkload { issued_at: NOW + 1, ..admit("web", &[]) });
     r.ok(Reinstate { subject: RevokedSubject::Identity(identity("web")) });
     r.ok(admit("web", &[]));
@@ -48,7 +48,7 @@ fn attestors_are_bounded() {
     for n in 0..CatalogLimit::Attestors.limit() {
         r.ok(attestor(&format!("a{n}"), "web", &[]));
     }
-    assert_eq!(r.refuse(attestor("more", "web", &[])).reason(), "limit-reached");
+    assert_eq!(r.refuse(attestor("more", "web", &[])).reason().as_str(), "limit-reached");
     r.ok(attestor("a0", "pay", &[]));
 }
 
@@ -65,6 +65,6 @@ fn attested_workloads_cannot_fill_the_registry() {
     for n in 0..4 {
         r.ok(asks(n * 64, 64));
     }
-    assert_eq!(r.refuse(asks(256, 1)).reason(), "limit-reached");
+    assert_eq!(r.refuse(asks(256, 1)).reason().as_str(), "limit-reached");
     r.ok(asks(0, 64));
 }

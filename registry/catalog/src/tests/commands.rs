@@ -31,7 +31,7 @@ fn gateways_come_change_and_go() {
     assert_eq!(r.catalog.gateway(NodeId(2)), Some(&moved));
     r.ok(remove_gateway(1));
     r.ok(AddGateway { facts: forwarder(3) });
-    assert_eq!(r.refuse(remove_gateway(2)).reason(), "gateway-last");
+    assert_eq!(r.refuse(remove_gateway(2)).reason().as_str(), "gateway-last");
     r.ok(remove_gateway(3));
 }
 
@@ -45,7 +45,7 @@ fn a_token_declares_services_and_who_may_serve_them() {
     );
     assert!(r.catalog.may_serve(&identity("web"), &parsed("web.shop")).is_ok());
     assert_eq!(
-        r.catalog.may_serve(&identity("web"), &parsed("no.shop")).unwrap_err().reason(),
+        r.catalog.may_serve(&identity("web"), &parsed("no.shop")).unwrap_err().reason().as_str(),
         "service-unknown"
     );
     r.ok(token(2, "web2", "web.shop", "80/http"));
@@ -77,7 +77,7 @@ fn a_service_is_defined_before_anybody_may_serve_it_and_its_ports_change() {
     let service = r.catalog.service(&name).unwrap();
     assert_eq!(service.ports.to_string(), "80/http,81/tcp");
     assert_eq!(service.identities, [identity("web")].into());
-    assert_eq!(r.refuse(declare("web.shop", "80/http")).reason(), "ports-differ");
+    assert_eq!(r.refuse(declare("web.shop", "80/http")).reason().as_str(), "ports-differ");
     let body = CommandBody::from(ChangeIf {
         was: Precondition::Service(None),
         change: define("web.shop", "22/opaque").into(),
@@ -100,7 +100,7 @@ fn an_operator_credential_is_no_join_token() {
         "who does not know the kind cannot read it"
     );
     r.ok(credential);
-    assert_eq!(r.refuse(use_token(1)).reason(), "token-wrong-kind");
+    assert_eq!(r.refuse(use_token(1)).reason().as_str(), "token-wrong-kind");
     assert_eq!(r.catalog.services().count(), 0);
     assert_eq!(
         ["viewer", "operator", "admin", "root"].map(|role| role.parse().ok()),
@@ -124,7 +124,7 @@ fn changes_that_come_together_are_made_until_one_is_refused() {
     let Ok(CommandOutcome::Changed { done: 1, refused: Some(refusal) }) = outcome else {
         panic!("{outcome:?}")
     };
-    assert_eq!(refusal.reason(), "resource-changed");
+    assert_eq!(refusal.reason().as_str(), "resource-changed");
     assert_eq!(events, [CatalogEvent::ServiceChanged(parsed("a.shop"))]);
     let there =
         ["a.shop", "b.shop", "c.shop"].map(|name| r.catalog.service(&parsed(name)).is_some());
@@ -132,7 +132,7 @@ fn changes_that_come_together_are_made_until_one_is_refused() {
     let audited: Vec<_> =
         r.catalog.audit().skip(audited).map(|entry| entry.refused.is_some()).collect();
     assert_eq!(audited, [false, true], "each as if it had come alone");
-    assert_eq!(r.refuse(ChangeAll { changes: Vec::new() }).reason(), "invalid-value");
+    assert_eq!(r.refuse(ChangeAll { changes: Vec::new() }).reason().as_str(), "invalid-value");
 }
 
 #[test]
@@ -144,10 +144,10 @@ fn a_token_is_used_up_and_purged_a_while_after_it_expires() {
     assert_eq!(r.ok(use_token(1)), CommandOutcome::Token { kind: created.kind.clone() });
     assert_eq!(r.catalog.token(token_id(1)).unwrap().uses_left, 1);
     r.at = NOW + 60 + TOMBSTONE_SECS - 1;
-    assert_eq!(r.refuse(use_token(1)).reason(), "token-expired");
+    assert_eq!(r.refuse(use_token(1)).reason().as_str(), "token-expired");
     r.at += 1;
     let applied = r.apply(use_token(1));
-    assert_eq!(applied.outcome.unwrap_err().reason(), "token-unknown");
+    assert_eq!(applied.outcome.unwrap_err().reason().as_str(), "token-unknown");
     assert_eq!(applied.events, [CatalogEvent::TokensChanged]);
     assert_eq!((r.catalog.tokens().len(), r.catalog.purge_at), (0, u64::MAX));
     r.ok(CreateToken { expires_at: u64::MAX, ..created });
@@ -166,21 +166,21 @@ fn a_use_that_is_repeated_spends_nothing_more() {
     assert!(r.catalog.used_by(token_id(1), user(7)) && !r.catalog.used_by(token_id(1), user(8)));
     assert!(!r.catalog.used_by(token_id(2), user(7)));
     let spent = r.catalog.token(token_id(1)).unwrap();
-    assert_eq!(spent.check_for(user(7), NOW).unwrap_err().reason(), "token-used-up");
+    assert_eq!(spent.check_for(user(7), NOW).unwrap_err().reason().as_str(), "token-used-up");
     assert_eq!(spent.check_retry(user(7), NOW), Ok(()));
     assert_eq!(r.effect(use_token_by(1, 7)), (first, vec![]));
-    assert_eq!(r.refuse(use_token_by(1, 8)).reason(), "token-used-up");
+    assert_eq!(r.refuse(use_token_by(1, 8)).reason().as_str(), "token-used-up");
     // of a token with uses left nothing is spent either
     r.ok(token(2, "web", "web.shop", ""));
     r.ok(use_token_by(2, 7));
     r.ok(use_token_by(2, 7));
     r.ok(use_token_by(2, 8));
-    assert_eq!(r.refuse(use_token_by(2, 9)).reason(), "token-used-up");
+    assert_eq!(r.refuse(use_token_by(2, 9)).reason().as_str(), "token-used-up");
     // a token that is dead is so for everybody
     r.ok(RevokeToken { id: token_id(2) });
-    assert_eq!(r.refuse(use_token_by(2, 7)).reason(), "token-revoked");
+    assert_eq!(r.refuse(use_token_by(2, 7)).reason().as_str(), "token-revoked");
     r.at = NOW + 60;
-    assert_eq!(r.refuse(use_token_by(1, 7)).reason(), "token-expired");
+    assert_eq!(r.refuse(use_token_by(1, 7)).reason().as_str(), "token-expired");
 }
 
 #[test]
@@ -270,7 +270,7 @@ fn an_export_keeps_its_handle_and_gathers_clusters() {
 fn a_link_consumes_its_invite_and_is_found_by_name_id_and_domain() {
     let mut r = Replica::new();
     r.ok(invite(1, Some("phx")));
-    assert_eq!(r.refuse(link(Some(1), facts("lhr", 3))).reason(), "invite-for-another");
+    assert_eq!(r.refuse(link(Some(1), facts("lhr", 3))).reason().as_str(), "invite-for-another");
     let (outcome, events) = r.effect(link(Some(1), facts("phx", 2)));
     assert_eq!(outcome, CommandOutcome::Link { replaced: false });
     assert_eq!(events, [CatalogEvent::LinkChanged(parsed("phx")), CatalogEvent::TokensChanged]);
@@ -321,7 +321,7 @@ fn a_peers_state_only_moves_to_newer_revisions() {
     r.ok(link(None, facts("phx", 2)));
     assert_eq!(r.effect(update_peer("phx", 3)).1, [CatalogEvent::LinkChanged(parsed("phx"))]);
     assert_eq!(r.effect(update_peer("phx", 4)).1, []);
-    assert_eq!(r.refuse(update_peer("phx", 3)).reason(), "link-peer-stale");
+    assert_eq!(r.refuse(update_peer("phx", 3)).reason().as_str(), "link-peer-stale");
     let found = r.catalog.link(&parsed("phx")).unwrap();
     assert_eq!((found.gateways.len(), found.roots.len(), found.peer_revision), (2, 2, Revision(4)));
 }
@@ -330,7 +330,7 @@ fn a_peers_state_only_moves_to_newer_revisions() {
 fn keys_rotate_each_in_its_own_epochs() {
     let mut r = Replica::new();
     assert_eq!(r.effect(rotate(Some(2), None)).1, [CatalogEvent::KeysChanged]);
-    assert_eq!(r.refuse(drop_keys(&[1], &[1])).reason(), "epoch-newest");
+    assert_eq!(r.refuse(drop_keys(&[1], &[1])).reason().as_str(), "epoch-newest");
     assert_eq!(r.effect(drop_keys(&[1], &[])).1, [CatalogEvent::KeysChanged]);
     r.ok(rotate(Some(17), Some(16)));
     let cluster = r.catalog.cluster().unwrap();

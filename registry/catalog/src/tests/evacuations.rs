@@ -47,12 +47,12 @@ fn only_finished_evacuations_make_room() {
     for number in 0..100 {
         replica.ok(evacuate(zone(number), 0));
         if number >= 7 {
-            assert_eq!(replica.refuse(evacuate(zone(100), 0)).reason(), "invalid-value");
+            assert_eq!(replica.refuse(evacuate(zone(100), 0)).reason().as_str(), "invalid-value");
             replica.ok(undo(zone(number)));
         }
     }
     assert_eq!(replica.catalog.evacuations().count(), 32);
     assert_eq!(replica.catalog.evacuated(&parsed("iad")).count(), 7);
     let unlinked = EvacuationScope { cluster: parsed("nowhere"), zone: None };
-    assert_eq!(replica.refuse(evacuate(unlinked, 0)).reason(), "link-unknown");
+    assert_eq!(replica.refuse(evacuate(unlinked, 0)).reason().as_str(), "link-unknown");
 }

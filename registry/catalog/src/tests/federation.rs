@@ -124,12 +124,15 @@ fn an_invitation_ends_with_its_uses_or_the_removal_of_a_user() {
         let mut r = pair();
         let cause = StatementCause::Invite(invite_id(1));
         r.ok(invitation(uses));
-        assert_eq!(r.refuse(link(Some(1), facts("c3", 3))).reason(), "invite-unknown");
+        assert_eq!(r.refuse(link(Some(1), facts("c3", 3))).reason().as_str(), "invite-unknown");
         let taken = r.apply(join(&r, cause, id(3), 2)).outcome.unwrap_err();
-        assert_eq!(taken.reason(), "membership-conflict");
+        assert_eq!(taken.reason().as_str(), "membership-conflict");
         r.ok(join(&r, cause, id(3), 3));
         decide(&mut r, id(3), RosterChange::Remove);
-        assert_eq!(r.apply(join(&r, cause, id(4), 4)).outcome.unwrap_err().reason(), reason);
+        assert_eq!(
+            r.apply(join(&r, cause, id(4), 4)).outcome.unwrap_err().reason().as_str(),
+            reason
+        );
     }
 }
 
@@ -159,7 +162,7 @@ fn the_second_of_two_concurrent_label_edits_is_refused() {
     let second = roster(&r).draft_change(id(1), NOW, id(2), change).unwrap();
     decide(&mut r, id(2), RosterChange::Relabel(parsed("env=test,quarantine=yes")));
     let outcome = r.apply(record(StatementCause::Local, vec![second])).outcome;
-    assert_eq!(outcome.unwrap_err().reason(), "membership-conflict");
+    assert_eq!(outcome.unwrap_err().reason().as_str(), "membership-conflict");
 }
 
 #[test]

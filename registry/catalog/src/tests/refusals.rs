@@ -242,19 +242,19 @@ fn every_refusal_has_its_reason_and_changes_nothing() {
     let mut seen = Vec::new();
     for (reason, body) in refused() {
         let refusal = r.refuse(body.clone());
-        assert_eq!(refusal.reason(), reason, "{body:?}: {refusal}");
+        assert_eq!(refusal.reason().as_str(), reason, "{body:?}: {refusal}");
         seen.push(refusal);
     }
     for body in invalid_values() {
         let refusal = r.refuse(body.clone());
-        assert_eq!(refusal.reason(), "invalid-value", "{body:?}: {refusal}");
+        assert_eq!(refusal.reason().as_str(), "invalid-value", "{body:?}: {refusal}");
         seen.push(refusal);
     }
     seen.extend(special());
     seen.extend(super::federation::refusals());
     // Triggering this takes 1,000,000 names. The VIP table tests cover it with a smaller space.
     seen.push(CommandRefusal::VipExhausted { name: parsed("web.shop") });
-    let reasons: BTreeSet<&str> = seen.iter().map(CommandRefusal::reason).collect();
+    let reasons: BTreeSet<_> = seen.iter().map(CommandRefusal::reason).collect();
     assert_eq!(
         reasons,
         CommandRefusal::REASONS.iter().copied().collect(),
@@ -288,7 +288,7 @@ fn cluster_initialization_refuses_invalid_values() {
         InitCluster { gateway: gateway(0), ..init() },
     ];
     for body in bad {
-        assert_eq!(Replica::empty().refuse(body).reason(), "invalid-value");
+        assert_eq!(Replica::empty().refuse(body).reason().as_str(), "invalid-value");
     }
 }
 
@@ -298,7 +298,7 @@ fn an_overlong_actor_is_refused_and_truncated_in_the_audit_log() {
     for by in [String::new(), "ä".repeat(129)] {
         let revision = Revision(catalog.revision().0 + 1);
         let applied = catalog.apply(revision, &Command { at: NOW, by, body: init().into() });
-        assert_eq!(applied.outcome.unwrap_err().reason(), "invalid-value");
+        assert_eq!(applied.outcome.unwrap_err().reason().as_str(), "invalid-value");
     }
     assert_eq!(catalog.audit().last().unwrap().by.len(), MAX_ACTOR_LEN);
     assert!(catalog.cluster().is_none());

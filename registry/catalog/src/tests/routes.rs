@@ -37,7 +37,7 @@ fn a_route_is_found_by_its_services_until_it_is_removed() {
     );
     r.ok(RemoveRoute { name: parsed("a.ops") });
     assert!(names(&r, "db.bank").is_empty());
-    assert_eq!(r.refuse(RemoveRoute { name: parsed("a.ops") }).reason(), "route-unknown");
+    assert_eq!(r.refuse(RemoveRoute { name: parsed("a.ops") }).reason().as_str(), "route-unknown");
     r.ok(route("a.ops", &["db.bank"], "new.shop"));
     assert_eq!(
         r.catalog.route(&parsed("a.ops")).unwrap().created,
@@ -52,7 +52,7 @@ fn routes_per_service_are_limited() {
         r.ok(route(&format!("r{n}.ops"), &["web.shop"], "new.shop"));
     }
     assert_eq!(
-        r.refuse(route("more.ops", &["pay.shop", "web.shop"], "new.shop")).reason(),
+        r.refuse(route("more.ops", &["pay.shop", "web.shop"], "new.shop")).reason().as_str(),
         "limit-reached"
     );
     // An existing route can still be changed.
@@ -67,7 +67,7 @@ fn routes_per_service_are_limited() {
     for n in 0..Route::MAX_PER_SERVICE {
         r.ok(of(&format!("r{n}.bank"), "bank"));
     }
-    assert_eq!(r.refuse(of("more.bank", "bank")).reason(), "limit-reached");
+    assert_eq!(r.refuse(of("more.bank", "bank")).reason().as_str(), "limit-reached");
     r.ok(of("first.mail", "mail"));
 }
 
@@ -111,7 +111,7 @@ fn a_conditional_change_fails_if_the_route_changed() {
     let change = |was, to| ChangeIf { was, change: route("a.ops", &["web.shop"], to).into() };
     r.ok(change(Precondition::Route(None), "new.shop"));
     assert_eq!(
-        r.refuse(change(Precondition::Route(None), "old.shop")).reason(),
+        r.refuse(change(Precondition::Route(None), "old.shop")).reason().as_str(),
         "resource-changed"
     );
     r.ok(change(Precondition::Route(Route::get(&r.catalog, &name).cloned()), "old.shop"));

@@ -72,7 +72,7 @@ fn a_revocation_invalidates_tokens_and_is_purged_on_expiry() {
     r.ok(token(2, "pay", "pay.shop", "80"));
     let (_, events) = r.effect(revoke("web"));
     assert_eq!(events, [CatalogEvent::ClusterChanged, CatalogEvent::TokensChanged]);
-    assert_eq!(r.refuse(use_token(1)).reason(), "token-revoked");
+    assert_eq!(r.refuse(use_token(1)).reason().as_str(), "token-revoked");
     r.ok(use_token(2));
     let revoked = r.catalog.revoked().next().unwrap();
     assert_eq!((revoked.revocation.issued_before, revoked.ends_at), (NOW, NOW + 100));
@@ -83,7 +83,7 @@ fn a_revocation_invalidates_tokens_and_is_purged_on_expiry() {
     r.at = NOW + 100;
     let before = r.catalog.trust_revision();
     r.ok(CreateToken { expires_at: NOW + 200, ..token(4, "web", "web.shop", "80") });
-    assert_eq!(r.catalog.revoked().len(), 0);
+    assert_eq!(r.catalog.revoked().count(), 0);
     assert!(r.catalog.trust_revision() > before, "sidecars are told that it is gone");
 }
 
@@ -148,8 +148,8 @@ fn a_gateway_is_drained_and_a_removed_one_never_comes_back() {
         (r.catalog.is_draining(NodeId(2)), r.catalog.removed_at(NodeId(2))),
         (false, Some(NOW))
     );
-    assert_eq!(r.refuse(AddGateway { facts: gateway(2) }).reason(), "gateway-removed");
-    assert_eq!(r.refuse(remove_gateway(2)).reason(), "gateway-removed");
+    assert_eq!(r.refuse(AddGateway { facts: gateway(2) }).reason().as_str(), "gateway-removed");
+    assert_eq!(r.refuse(remove_gateway(2)).reason().as_str(), "gateway-removed");
     for node in 3..5_003 {
         r.at += 1;
         r.ok(AddGateway { facts: gateway(node) });
@@ -181,13 +181,13 @@ fn a_gateway_that_cannot_be_revoked_is_not_removed_either() {
     // Remove gateways until the slots reserved for their revocations are full.
     for node in 2.. {
         r.ok(AddGateway { facts: if node % 2 == 0 { gateway(node) } else { forwarder(node) } });
-        if r.catalog.revoked().len() == Revocation::MAX_PER_DOMAIN {
+        if r.catalog.revoked().count() == Revocation::MAX_PER_DOMAIN {
             assert_eq!(r.refuse(remove_gateway(node)), full);
             break;
         }
         r.ok(remove_gateway(node));
     }
-    assert_eq!(r.catalog.revoked().len() - keys, GATEWAY_REVOCATIONS);
+    assert_eq!(r.catalog.revoked().count() - keys, GATEWAY_REVOCATIONS);
     r.ok(Revoke { subjects: [key(5)].into(), ..revoke("web") });
     r.ok(Reinstate { subject: key(5) });
     assert_eq!(r.refuse(revoke("web")), full, "the place is for gateways again");
@@ -205,9 +205,9 @@ fn bundle_bytes_are_reserved_for_gateway_revocations() {
     let full = (0..).map(long).find_map(|subject| {
         r.apply(Revoke { subjects: [subject].into(), ..revoke("web") }).outcome.err()
     });
-    assert_eq!(full.unwrap().reason(), "trust-too-large");
+    assert_eq!(full.unwrap().reason().as_str(), "trust-too-large");
     assert_eq!(
-        r.refuse(StageRoot { root_der: vec![7; 400], ..stage(7) }).reason(),
+        r.refuse(StageRoot { root_der: vec![7; 400], ..stage(7) }).reason().as_str(),
         "trust-too-large"
     );
     r.ok(remove_gateway(2));
@@ -238,7 +238,7 @@ fn concurrent_drains_leave_one_gateway_in_use() {
     assert_eq!(r.refuse(drain_from(2, 1)), CommandRefusal::GatewayLastInUse { node: NodeId(2) });
     r.ok(drain_from(1, 2));
     r.ok(drain_from(2, 3));
-    assert_eq!(r.refuse(drain(3, true)).reason(), "gateway-last-in-use");
+    assert_eq!(r.refuse(drain(3, true)).reason().as_str(), "gateway-last-in-use");
     r.ok(DrainGateway { ready: [].into(), ..drain(1, false) });
     r.ok(drain(3, true));
 }
@@ -266,7 +266,7 @@ fn the_second_change_with_the_same_precondition_is_refused() {
     assert_eq!(before, Precondition::Export(None));
     r.ok(change(&before, export("web.shop", 1, clusters(&["phx"])).into()));
     assert_eq!(
-        r.refuse(change(&before, export("web.shop", 2, ExportTo::All).into())).reason(),
+        r.refuse(change(&before, export("web.shop", 2, ExportTo::All).into())).reason().as_str(),
         "resource-changed"
     );
     r.ok(change(
@@ -276,7 +276,7 @@ fn the_second_change_with_the_same_precondition_is_refused() {
     let before = r.catalog.service_precondition(&service);
     r.ok(change(&before, declare("web.shop", "80").into()));
     assert_eq!(
-        r.refuse(change(&before, declare("web.shop", "80").into())).reason(),
+        r.refuse(change(&before, declare("web.shop", "80").into())).reason().as_str(),
         "resource-changed"
     );
 }
@@ -292,4 +292,43 @@ fn the_gateways_of_a_lost_group_are_removed() {
         (nodes, r.catalog.removed_at(NodeId(1)), r.catalog.is_draining(NodeId(2))),
         (vec![9], Some(77), false)
     );
+}
+
+#[test]
+fn the_defaults_last_until_they_are_changed_and_revoke_nothing() {
+    let mut r = Replica::new();
+    assert_eq!(r.catalog.defaults(), Defaults::V0_2);
+    for defaults in [Defaults::V0_3, Defaults::V0_2, Defaults::V0_3] {
+        let (_, events) = r.effect(CommandBody::set_defaults(defaults));
+        assert_eq!(events, [CatalogEvent::ClusterChanged]);
+        assert_eq!(r.catalog.defaults(), defaults);
+        assert_eq!(r.catalog.revoked().count(), 0);
+        let entry = r.catalog.audit().last().unwrap();
+        assert_eq!(entry.command, "set-defaults");
+        assert_eq!(entry.subject, defaults.to_string());
+    }
+    r.at = NOW + 100 * 365 * 86_400;
+    r.ok(define("web.shop", "80"));
+    assert_eq!(r.catalog.defaults(), Defaults::V0_3);
+}
+
+#[test]
+fn restores_extend_the_lineage_and_other_changes_keep_it() {
+    use causeway_model::{Incarnation, Lineage};
+    let mut r = Replica::new();
+    let first = r.catalog.lineage().unwrap().incarnation;
+    for id in (900..930).rev() {
+        let before = r.catalog.lineage().unwrap().incarnation;
+        r.catalog.start_incarnation(Incarnation(id));
+        let Lineage { incarnation, ancestors } = r.catalog.lineage().unwrap();
+        assert_eq!(incarnation, Incarnation(id));
+        assert_eq!((ancestors.first(), ancestors.last()), (Some(&first), Some(&before)));
+        assert!(ancestors.len() <= Lineage::MAX_ANCESTORS);
+    }
+    let lineage = r.catalog.lineage();
+    // With this many, the next removal evicts one.
+    r.catalog.removed.extend((10_000..15_000).map(|node| (NodeId(node), NOW)));
+    r.ok(AddGateway { facts: gateway(2) });
+    r.ok(remove_gateway(2));
+    assert_eq!(r.catalog.lineage(), lineage);
 }

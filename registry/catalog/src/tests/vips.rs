@@ -62,7 +62,10 @@ fn the_batch_size_is_limited() {
     );
     let names: Vec<VipName> = (0..=MAX_VIP_BATCH).map(|n| parsed(&format!("s{n}.shop"))).collect();
     for names in [Vec::new(), names.clone()] {
-        assert_eq!(r.apply(AllocateVips { names }).outcome.unwrap_err().reason(), "invalid-value");
+        assert_eq!(
+            r.apply(AllocateVips { names }).outcome.unwrap_err().reason().as_str(),
+            "invalid-value"
+        );
         assert_eq!(r.catalog.vip_count(), 0);
     }
     r.ok(AllocateVips { names: names[1..].to_vec() });
@@ -83,7 +86,7 @@ fn sidecar_requests_evict_no_audit_entries() {
 #[test]
 fn address_exhaustion_is_reported() {
     let refusal = CommandRefusal::VipExhausted { name: parsed("web.shop@phx") };
-    assert_eq!(refusal.reason(), "vip-exhausted");
+    assert_eq!(refusal.reason().as_str(), "vip-exhausted");
     let text = refusal.to_string();
     assert!(
         text.contains("1000000") && text.contains("web.shop@phx") && text.contains("--listen"),

@@ -360,7 +360,10 @@ fn a_workload_id_cannot_be_taken_over_by_another_identity() {
     let thief = "spiffe://iad.mesh/ns/shop/sa/thief";
     for workload in [1, 2] {
         let stolen = WorkloadRow { identity: thief.parse().unwrap(), ..row(workload, &[]) };
-        assert_eq!(core.handle_attach(start, stolen).unwrap_err().reason(), "workload_id_taken");
+        assert_eq!(
+            core.handle_attach(start, stolen).unwrap_err().reason().as_str(),
+            "workload_id_taken"
+        );
     }
 }
 
@@ -399,7 +402,10 @@ fn limits_hold_for_local_workloads_and_for_siblings() {
     assert_eq!(core.peers().map(|peer| peer.rows).collect::<Vec<_>>(), [3, 2]);
     assert_eq!(core.counters().refused_rows, 15);
     (1..=3).for_each(|w| core.handle_attach(start, row(w, &[])).unwrap());
-    assert_eq!(core.handle_attach(start, row(4, &[])).unwrap_err().reason(), "too_many_rows");
+    assert_eq!(
+        core.handle_attach(start, row(4, &[])).unwrap_err().reason().as_str(),
+        "too_many_rows"
+    );
     core.handle_attach(start, row(3, &["a.b"])).unwrap();
 }
 
@@ -445,7 +451,7 @@ fn an_invalid_row_does_not_block_other_rows_in_its_message() {
     };
     assert_eq!(held(&core), [1, 2, 3], "of a workload that was known, what was known stays");
     assert_eq!((core.counters().bad_rows, core.counters().rejected_messages), (2, 0));
-    assert_eq!(core.take_bad_row(B).unwrap().reason(), "bad_text");
+    assert_eq!(core.take_bad_row(B).unwrap().reason().as_str(), "bad_text");
     let at = |seq, row: WorkloadRow| Arc::new(WorkloadRow { seq, ..row });
     let snapshot = PresenceMessage::Snapshot {
         incarnation: Incarnation(1),

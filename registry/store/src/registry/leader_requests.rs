@@ -2,13 +2,13 @@
 
 use super::Registry;
 use super::leadership_check::CONFIRM_TIMEOUT;
-use crate::call_error::{RaftCallError, STOPPED};
+use crate::call_error::RaftCallError;
 use crate::message::{LeaderError, LeaderReply, LeaderRequest, MAX_COMMAND_LEN, decode};
 use crate::network::ping;
 use crate::propose::{CommittedChange, ProposeError};
 use crate::raft::ApplyResult;
 use causeway_catalog::Command;
-use causeway_model::{NodeId, Revision};
+use causeway_model::{NodeId, ReasonCode, Revision};
 use causeway_wire::codec::to_vec_unlimited;
 use futures_util::future::join_all;
 use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
@@ -118,7 +118,9 @@ impl Registry {
                 Ok(Err(RaftError::Fatal(_))) => Err(ProposeError::failed(self.stop_cause())),
                 Err(_) => Err(ProposeError::timeout("no majority confirmed it in time")),
             };
-            return Ok(committed?);
+            let committed = committed?;
+            self.wait_for_members(&command.body, committed.revision, deadline).await;
+            return Ok(committed);
         }
     }
 
@@ -156,7 +158,7 @@ impl Registry {
             }
             .into()),
             // refused before anything was done
-            Err(RaftCallError::Refused { reason, .. }) if reason == STOPPED => {
+            Err(RaftCallError::Refused { reason, .. }) if reason == ReasonCode::RegistryStopped => {
                 Err(LeaderError::NotLeader)
             }
             Err(error) => Err(ProposeError::failed(format!("node {leader}: {error}")).into()),

@@ -3,7 +3,7 @@
 
 use super::members::MEMBERSHIP_TIMEOUT;
 use super::{REQUEST_TIMEOUT, Registry};
-use crate::call_error::{RaftCallError, STOPPED, WRONG_DISK};
+use crate::call_error::RaftCallError;
 use crate::format::{EntryId, LogEntry, StoredVote};
 use crate::machine::decode_snapshot;
 use crate::member::DiskId;
@@ -15,7 +15,7 @@ use crate::message::{
 use crate::raft::{RaftEntry, RaftSnapshot};
 use crate::record::{RecordKind, decode_record};
 use crate::snapshot::ChunkProgress;
-use causeway_model::NodeId;
+use causeway_model::{NodeId, ReasonCode};
 use causeway_wire::peer::RegistryMethod;
 use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest, VoteRequest};
 use tokio::time::Instant;
@@ -48,9 +48,13 @@ impl Registry {
             RegistryMethod::AddLearner => {
                 self.handle_forwarded(from, LeaderRequest::Members(decode(&body)?), 0).await
             }
-            RegistryMethod::ReadIndex => {
-                decode::<()>(&body)?;
+            RegistryMethod::ReadIndex if decode::<()>(&body).is_ok() => {
                 self.handle_forwarded(from, LeaderRequest::ReadIndex, 0).await
+            }
+            RegistryMethod::ReadIndex => {
+                let request = decode(&body)?;
+                self.check_is_leader(from)?;
+                encode(&self.handle_await_applied(request).await?)
             }
             RegistryMethod::Elect => self.handle_elect(from, &body).await,
         }
@@ -78,15 +82,15 @@ impl Registry {
                 let request = TransferLeaderRequest::new(leader.into(), me, last);
                 let started = raft.handle_transfer_leader(request).await;
                 let started = started.map_err(|_| self.stopped_error())?;
-                encode(&started.map_err(|error| refused("cannot-take-over", &error))?)
+                encode(&started.map_err(|error| refused(ReasonCode::CannotTakeOver, &error))?)
             }
         }
     }
 
     fn check_is_leader(&self, node: NodeId) -> Result<(), RaftCallError> {
         if self.metrics().current_leader != Some(node.0) {
-            let message = format!("node {node} is not the leader and cannot transfer leadership");
-            return Err(refused("not-the-leader", &message));
+            let message = format!("node {node} is not the leader and cannot make this call");
+            return Err(refused(ReasonCode::NotTheLeader, &message));
         }
         Ok(())
     }
@@ -164,7 +168,7 @@ impl Registry {
         // openraft would treat an undecodable snapshot as a local failure
         if let Err(error) = decode_snapshot(&record) {
             return Err(refused(
-                "bad-snapshot",
+                ReasonCode::BadSnapshot,
                 &format!("the snapshot is damaged or from another release: {error}"),
             ));
         }
@@ -194,7 +198,7 @@ impl Registry {
                 "refused by the Raft group: this gateway's registry was replaced"
             );
         }
-        Err(refused(WRONG_DISK, &message))
+        Err(refused(ReasonCode::WrongDisk, &message))
     }
 
     /// Executes a forwarded request if this node is the leader.
@@ -208,11 +212,11 @@ impl Registry {
             matches!(request, LeaderRequest::Members(MemberChange::Add(node)) if node == from);
         if !joins && !self.is_member(from) {
             let message = format!("node {from} is not a member of this registry: join it first");
-            return Err(refused("not-a-member", &message));
+            return Err(refused(ReasonCode::NotAMember, &message));
         }
         if size > MAX_COMMAND_LEN + 1 {
             return Err(refused(
-                "too-large",
+                ReasonCode::TooLarge,
                 &format!("the command has {size} bytes, but the limit is {MAX_COMMAND_LEN}"),
             ));
         }
@@ -234,7 +238,7 @@ impl Registry {
 
     fn stopped_error(&self) -> RaftCallError {
         refused(
-            STOPPED,
+            ReasonCode::RegistryStopped,
             &format!("the registry of node {} has stopped: {}", self.inner.node, self.stop_cause()),
         )
     }
@@ -244,7 +248,7 @@ impl Registry {
 fn check_sender(from: NodeId, ballot: StoredVote) -> Result<(), RaftCallError> {
     if ballot.node != from.0 {
         let message = format!("node {from} sent a call on behalf of node {}", NodeId(ballot.node));
-        return Err(refused("wrong-speaker", &message));
+        return Err(refused(ReasonCode::WrongSpeaker, &message));
     }
     Ok(())
 }
@@ -256,7 +260,7 @@ fn decode_entries(append: &AppendRequest) -> Result<Vec<RaftEntry>, RaftCallErro
     for record in &append.entries {
         let entry: LogEntry = decode_record(RecordKind::Entry, record).map_err(|error| {
             refused(
-                "bad-entry",
+                ReasonCode::BadEntry,
                 &format!("a log entry is damaged or from another release: {error}"),
             )
         })?;
@@ -264,7 +268,7 @@ fn decode_entries(append: &AppendRequest) -> Result<Vec<RaftEntry>, RaftCallErro
         let older = previous.is_some_and(|previous| entry.id.term < previous.term);
         if expected != Some(entry.id.index) || older {
             return Err(refused(
-                "bad-entry",
+                ReasonCode::BadEntry,
                 &format!("log entry {} does not follow its predecessor", entry.id.index),
             ));
         }

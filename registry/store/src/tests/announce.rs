@@ -29,11 +29,11 @@ async fn a_command_is_refused_until_every_member_supports_it() {
         let error = asked.propose(later_command()).await.unwrap_err();
         let command = later_command().body.name().to_owned();
         assert_eq!(error, ProposeError::MemberTooOld { node: NodeId(2), command, number });
-        assert_eq!(error.reason(), "member-too-old");
+        assert_eq!(error.reason().as_str(), "member-too-old");
         assert!(error.to_string().contains("update that gateway first"), "{error}");
     }
     one.announce(NodeId(2), (1..number).collect()).await;
-    assert_eq!(one.propose(later_command()).await.unwrap_err().reason(), "member-too-old");
+    assert_eq!(one.propose(later_command()).await.unwrap_err().reason().as_str(), "member-too-old");
     assert_eq!(one.status().last_log, before, "nothing entered the log");
     one.propose(set_port(3)).await.unwrap();
 
@@ -41,10 +41,10 @@ async fn a_command_is_refused_until_every_member_supports_it() {
     two.propose(later_command()).await.unwrap();
     two.announce(NodeId(1), vec![1]).await;
     let error = two.propose(later_command()).await.unwrap_err();
-    assert_eq!(error.reason(), "member-too-old", "it is not forwarded to an older leader");
+    assert_eq!(error.reason().as_str(), "member-too-old", "it is not forwarded to an older leader");
     one.announce(NodeId(2), vec![1]).await;
     assert_eq!(
-        one.propose(later_command()).await.unwrap_err().reason(),
+        one.propose(later_command()).await.unwrap_err().reason().as_str(),
         "member-too-old",
         "it was set back"
     );

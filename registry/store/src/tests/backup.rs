@@ -49,7 +49,7 @@ async fn a_restore_continues_after_every_issued_revision() {
     assert_eq!(after, Revision(backup.revision.0 + REVISION_GAP));
     let again = restore(&config, backup.clone(), backup.catalog.clone(), taken).unwrap_err();
     assert_eq!(again, StoreError::Exists { path: dir.path().join("registry.redb") });
-    assert_eq!(again.reason(), "exists");
+    assert_eq!(again.reason().as_str(), "exists");
 
     let registry = mesh.open_with(config.clone()).await.unwrap();
     let start = Revision(catalog.revision().0 + REVISION_GAP);
@@ -89,7 +89,10 @@ async fn a_directory_in_use_is_left_alone() {
     let registry = mesh.open(dir.path(), 1).await;
     let catalog = backup.catalog.clone();
     assert_eq!(
-        restore(&StoreConfig::new(dir.path(), NodeId(1)), backup, catalog, 0).unwrap_err().reason(),
+        restore(&StoreConfig::new(dir.path(), NodeId(1)), backup, catalog, 0)
+            .unwrap_err()
+            .reason()
+            .as_str(),
         "exists"
     );
     registry.initialise(init()).await.unwrap();

@@ -71,7 +71,7 @@ async fn refused_or_whole(dir: &Path, bytes: &[u8], whole: &Rows, what: &str) ->
     assert!(std::fs::read(&path).unwrap() == bytes, "{what}: it was changed");
     match RegistryDisk::open(dir, NodeId(1)).await {
         Err(error) => {
-            assert_eq!(error.reason(), "corrupt", "{what}: {error}");
+            assert_eq!(error.reason().as_str(), "corrupt", "{what}: {error}");
             assert_named(&error, &path);
             assert_eq!(report.faults.first(), Some(&error), "{what}");
             true
@@ -133,7 +133,7 @@ async fn a_file_that_is_not_a_database_is_refused() {
     for bytes in [&b""[..], &b"not a database"[..], &[0; 8192][..]] {
         std::fs::write(&path, bytes).unwrap();
         let error = open_error(dir.path()).await.unwrap();
-        assert_eq!(error.reason(), "corrupt", "{} bytes: {error}", bytes.len());
+        assert_eq!(error.reason().as_str(), "corrupt", "{} bytes: {error}", bytes.len());
         assert_named(&error, &path);
     }
 }
@@ -179,7 +179,7 @@ async fn a_missing_owner_or_snapshot_is_refused() {
             transaction.open_table(STATE).unwrap().remove(kind.name()).unwrap().unwrap();
         });
         let error = open_error(dir.path()).await.unwrap();
-        assert_eq!(error.reason(), "corrupt", "{kind:?}: {error}");
+        assert_eq!(error.reason().as_str(), "corrupt", "{kind:?}: {error}");
         assert_named(&error, &path);
     }
 }
@@ -220,7 +220,7 @@ async fn a_record_under_the_wrong_key_is_refused() {
             .unwrap();
     });
     let error = open_error(dir.path()).await.unwrap();
-    assert_eq!(error.reason(), "corrupt", "{error}");
+    assert_eq!(error.reason().as_str(), "corrupt", "{error}");
 }
 
 #[tokio::test]

@@ -93,7 +93,7 @@ async fn the_replayed_log_matches_the_state_machine() {
     assert_eq!((report.revision, report.faults), (catalog.revision(), vec![]));
     assert!(report.snapshot.unwrap() < report.revision, "some of it was replayed");
     assert_eq!(replayed.as_ref(), Some(&*catalog));
-    // The commit marker is written lazily, and a sole voter does not need it.
+    // The commit mark is written after its entry, and a sole voter does not need it.
     with_database(&dir.path().join("registry.redb"), |transaction| {
         transaction.open_table(STATE).unwrap().remove(RecordKind::Committed.name()).unwrap();
     });
@@ -128,7 +128,7 @@ async fn an_inspection_does_not_block_a_gateway_start() {
     });
     assert_eq!(opened, Some(Ok(())));
     // A possibly torn read is not reported as corruption.
-    assert_eq!(looked.map(drop).unwrap_err().reason(), "locked");
+    assert_eq!(looked.map(drop).unwrap_err().reason().as_str(), "locked");
     assert_eq!(examine(dir.path()).faults, []);
 }
 
@@ -316,5 +316,8 @@ async fn an_invalid_database_is_reported_as_at_startup() {
         return;
     }
     let error = &examine(dir.path()).faults[0];
-    assert!(error.reason() == "disk" && error.to_string().contains("ermission denied"), "{error}");
+    assert!(
+        error.reason().as_str() == "disk" && error.to_string().contains("ermission denied"),
+        "{error}"
+    );
 }

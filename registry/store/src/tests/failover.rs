@@ -165,7 +165,7 @@ async fn a_leader_that_cannot_receive_acknowledges_nothing() {
         group.mesh.cut_one_way(other, 1, true);
     }
     let error = group.node(1).propose(set_port(5)).await.unwrap_err();
-    assert!(["timeout", "no-quorum"].contains(&error.reason()), "{error}");
+    assert!(["timeout", "no-quorum"].contains(&error.reason().as_str()), "{error}");
     for other in [2, 3] {
         group.mesh.cut_one_way(other, 1, false);
     }

@@ -65,18 +65,21 @@ async fn a_full_disk_stops_the_node_and_is_reported() {
 
     full.store(true, Ordering::Relaxed);
     let error = registry.propose(set_port(3)).await.unwrap_err();
-    assert_eq!(error.reason(), "registry-failed");
+    assert_eq!(error.reason().as_str(), "registry-failed");
     for part in ["/state/registry.redb", "no storage space", "restart"] {
         assert!(error.to_string().contains(part), "{part}: {error}");
     }
     until("the failure is published", || registry.failure().borrow().is_some()).await;
-    assert_eq!(registry.failure().borrow().as_ref().unwrap().reason(), "disk");
+    assert_eq!(registry.failure().borrow().as_ref().unwrap().reason().as_str(), "disk");
     until("it is shown", || registry.status().role == RegistryRole::Stopped).await;
     assert_eq!(port(&registry), Some(2), "the last catalog stays readable");
     // Free space alone does not recover the node: it may have lost writes that it acknowledged.
     full.store(false, Ordering::Relaxed);
-    assert_eq!(registry.propose(set_port(4)).await.unwrap_err().reason(), "registry-failed");
+    assert_eq!(
+        registry.propose(set_port(4)).await.unwrap_err().reason().as_str(),
+        "registry-failed"
+    );
     let refused =
         registry.handle_call(NodeId(2), RegistryMethod::ReadIndex, vec![1]).await.unwrap_err();
-    assert_eq!(refused.reason(), "registry-stopped");
+    assert_eq!(refused.reason().as_str(), "registry-stopped");
 }

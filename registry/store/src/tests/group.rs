@@ -71,7 +71,7 @@ async fn learners_replicate_and_forward_proposals() {
     group.all_at(done.revision).await;
     assert_eq!([port(one), port(two), port(three)], [Some(3); 3]);
     let refused = two.propose(init()).await.unwrap_err();
-    assert_eq!(refused.reason(), "already-initialised");
+    assert_eq!(refused.reason().as_str(), "already-initialised");
 
     let latest = one.propose(set_port(4)).await.unwrap().revision;
     assert!(two.current().await.unwrap().revision() >= latest);
@@ -97,9 +97,9 @@ async fn without_the_voter_writes_fail_fast_and_reads_continue() {
         let error = two.propose(set_port(3)).await.unwrap_err();
         assert!(asked.elapsed() < Duration::from_secs(3), "{how:?}: {:?}", asked.elapsed());
         assert_eq!(error, ProposeError::NoLeader { answering: 0, voters: 1 });
-        assert_eq!(error.reason(), "no-quorum");
-        assert_eq!(two.current().await.unwrap_err().reason(), "no-quorum");
-        assert_eq!(two.add_learner(NodeId(4)).await.unwrap_err().reason(), "no-quorum");
+        assert_eq!(error.reason().as_str(), "no-quorum");
+        assert_eq!(two.current().await.unwrap_err().reason().as_str(), "no-quorum");
+        assert_eq!(two.add_learner(NodeId(4)).await.unwrap_err().reason().as_str(), "no-quorum");
         assert_eq!(port(two), Some(2), "the catalog is still served");
         until("no leader is shown", || two.status().leader.is_none()).await;
 
@@ -115,7 +115,7 @@ async fn a_voter_that_is_restarted_leads_again() {
     let mut group = Group::new().await;
     group.mesh.stop(1).await;
     let error = group.nodes[2].propose(set_port(2)).await.unwrap_err();
-    assert_eq!(error.reason(), "no-quorum");
+    assert_eq!(error.reason().as_str(), "no-quorum");
     group.reopen(1).await;
     let done = group.nodes[2].propose(set_port(3)).await.unwrap();
     group.all_at(done.revision).await;
@@ -205,7 +205,7 @@ async fn a_long_backlog_is_sent_in_calls_of_bounded_size() {
     group.mesh.cut(2, Cut::Refused);
     for _ in 0..8 {
         let error = group.nodes[0].propose(refused_command(200 << 10)).await.unwrap_err();
-        assert_eq!(error.reason(), "already-initialised");
+        assert_eq!(error.reason().as_str(), "already-initialised");
     }
     group.mesh.heal(2);
     group.all_at(group.nodes[0].status().last_log).await;
@@ -222,7 +222,7 @@ async fn learners_join_by_themselves_and_leave() {
     until("node 3 is out", || one.status().learners == [NodeId(2)]).await;
     two.remove_member(NodeId(3)).await.unwrap();
     let error = one.remove_member(NodeId(1)).await.unwrap_err();
-    assert_eq!(error.reason(), "membership");
+    assert_eq!(error.reason().as_str(), "membership");
     assert!(error.to_string().contains("only up-to-date voter"), "{error}");
     let before = group.nodes[2].revision();
     let done = one.propose(set_port(9)).await.unwrap();

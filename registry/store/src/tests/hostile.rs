@@ -53,7 +53,7 @@ fn append(previous: Option<u64>, entries: Vec<Bytes>) -> Vec<u8> {
 
 async fn refusal(registry: &Registry, from: u64, method: RegistryMethod, body: Vec<u8>) -> String {
     match registry.handle_call(NodeId(from), method, body).await {
-        Err(RaftCallError::Refused { reason, .. }) => reason,
+        Err(RaftCallError::Refused { reason, .. }) => reason.to_string(),
         other => panic!("{method:?} from {from}: {other:?}"),
     }
 }

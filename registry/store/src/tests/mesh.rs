@@ -245,7 +245,7 @@ pub(super) async fn fill(registry: &Registry) {
             registry.propose(command)
         });
         for refused in join_all(changes).await {
-            assert_eq!(refused.unwrap_err().reason(), "service-unknown");
+            assert_eq!(refused.unwrap_err().reason().as_str(), "service-unknown");
         }
     }
     let size = to_vec_unlimited(&*registry.catalog()).unwrap().len();

@@ -25,7 +25,10 @@ async fn state_survives_a_restart() {
     assert_eq!((registry.revision(), port(&registry)), (second.revision, Some(2)));
     let before = registry.catalog();
     mesh.stop(1).await;
-    assert_eq!(registry.propose(set_port(3)).await.unwrap_err().reason(), "registry-failed");
+    assert_eq!(
+        registry.propose(set_port(3)).await.unwrap_err().reason().as_str(),
+        "registry-failed"
+    );
     assert_eq!(registry.catalog(), before, "the last catalog stays readable");
     assert_eq!(*registry.failure().borrow(), None, "a shutdown is no failure");
 
@@ -49,7 +52,7 @@ async fn the_catalog_decides_and_watchers_are_notified() {
         matches!(refused, ProposeError::Refused(CommandRefusal::AlreadyInitialised { .. })),
         "{refused}"
     );
-    assert_eq!(refused.reason(), "already-initialised");
+    assert_eq!(refused.reason().as_str(), "already-initialised");
     let end = registry.propose(set_port(2)).await.unwrap().revision;
     let seen =
         tokio::time::timeout(SOON, watch.wait_for(|catalog| catalog.revision() == end)).await;
@@ -89,7 +92,7 @@ async fn a_command_that_is_too_large_never_enters_the_log() {
     registry.initialise(init()).await.unwrap();
     let before = registry.status().last_log;
     let error = registry.propose(refused_command(300 << 10)).await.unwrap_err();
-    assert_eq!(error.reason(), "too-large");
+    assert_eq!(error.reason().as_str(), "too-large");
     assert_eq!(registry.status().last_log, before);
     mesh.stop(1).await;
 }
@@ -140,7 +143,7 @@ async fn the_file_is_private_and_bound_to_its_node() {
     let mode = || std::fs::metadata(&path).unwrap().permissions().mode() & 0o777;
     assert_eq!(mode(), 0o600);
     let second = Registry::open(StoreConfig::new(dir.path(), NodeId(1)), mesh.port(1)).await;
-    assert_eq!(second.err().unwrap().reason(), "locked");
+    assert_eq!(second.err().unwrap().reason().as_str(), "locked");
     registry.initialise(init()).await.unwrap();
     mesh.stop(1).await;
     let other = mesh.open_with(StoreConfig::new(dir.path(), NodeId(2))).await.err().unwrap();
@@ -166,7 +169,7 @@ async fn dropping_a_registry_without_shutdown_releases_its_file() {
     let again = loop {
         match open().await {
             Ok(registry) => break registry,
-            Err(error) => assert_eq!(error.reason(), "locked"),
+            Err(error) => assert_eq!(error.reason().as_str(), "locked"),
         }
         assert!(Instant::now() < deadline, "still locked");
         tokio::time::sleep(Duration::from_millis(5)).await;
@@ -181,13 +184,13 @@ async fn invalid_settings_and_missing_directories_are_refused() {
     let dir = tempfile::tempdir().unwrap();
     let mesh = Arc::new(Mesh::default());
     let any = mesh.open_with(StoreConfig::new(dir.path(), NodeId::ANY)).await.err().unwrap();
-    assert_eq!(any.reason(), "config");
+    assert_eq!(any.reason().as_str(), "config");
     let mut config = StoreConfig::new(dir.path(), NodeId(1));
     config.timing.heartbeat = config.timing.election_max;
-    assert_eq!(mesh.open_with(config).await.err().unwrap().reason(), "config");
+    assert_eq!(mesh.open_with(config).await.err().unwrap().reason().as_str(), "config");
     let missing = dir.path().join("missing");
     let error = mesh.open_with(StoreConfig::new(&missing, NodeId(1))).await.err().unwrap();
-    assert_eq!(error.reason(), "disk");
+    assert_eq!(error.reason().as_str(), "disk");
     assert!(error.to_string().contains(missing.to_str().unwrap()), "{error}");
 }
 

@@ -126,7 +126,7 @@ async fn a_member_that_could_block_the_group_is_not_promoted() {
     let one = group.node(1);
     let refused = async |voters: &[u64], why: &str| {
         let error = one.set_voters(ids(voters)).await.unwrap_err();
-        assert_eq!(error.reason(), "membership", "{error}");
+        assert_eq!(error.reason().as_str(), "membership", "{error}");
         assert!(error.to_string().contains(why), "{error}");
     };
     refused(&[], "at least one voter is required").await;
@@ -175,7 +175,7 @@ async fn leadership_transfers_within_a_second() {
 async fn there_is_no_handover_without_a_second_process() {
     let group = Voters::alone(2).await;
     let error = group.node(1).transfer_leadership().await.unwrap_err();
-    assert_eq!(error.reason(), "membership");
+    assert_eq!(error.reason().as_str(), "membership");
     group.node(1).propose(set_port(2)).await.unwrap();
     group.stop(&[1, 2]).await;
 }
@@ -206,7 +206,7 @@ async fn live_dead_and_leading_voters_can_be_removed() {
     assert_eq!(group.node(last).voters(), ids(&[last]));
     assert!(group.node(last).propose(set_port(10)).await.unwrap().revision > done.revision);
     let error = group.node(last).remove_member(NodeId(last)).await.unwrap_err();
-    assert_eq!(error.reason(), "membership");
+    assert_eq!(error.reason().as_str(), "membership");
     assert_eq!(port(group.node(last)), Some(10));
     group.stop(&[1, 3, 4, 5]).await;
 }
@@ -228,7 +228,7 @@ async fn a_voter_that_lost_its_disk_is_excluded_until_added_again() {
     group.mesh.kill(1).await;
     until("its leader is silent", || !group.node(2).leader_seen_recently(NodeId(1))).await;
     let error = group.node(2).propose(set_port(4)).await.unwrap_err();
-    assert_eq!(error.reason(), "no-quorum", "{error}");
+    assert_eq!(error.reason().as_str(), "no-quorum", "{error}");
     let others = [group.node(2).status().leader, group.node(3).status().leader];
     assert_eq!(others, [None, None]);
     group.reopen(1).await;

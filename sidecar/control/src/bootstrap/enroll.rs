@@ -8,11 +8,12 @@ use crate::control_stream::{ControlStream, ControlStreamError};
 use crate::credential::{EvidenceSource, JoinCredential};
 use crate::error::{AttemptError, BootstrapError};
 use crate::refusal::{is_fatal_close, is_transient};
+use crate::store::{GatewayOrigin, IncarnationError, Incarnations};
 use crate::trust_bundles::merge_revocations;
 use causeway_identity::{
     BundleStore, IdentityError, KeyPair, MAX_CLOCK_SKEW, ServerRule, SvidSource, TrustBundle,
 };
-use causeway_model::{ClusterFacts, HostPort, NodeId, ServiceName, WorkloadId};
+use causeway_model::{ClusterFacts, HostPort, NodeId, ReasonCode, ServiceName, WorkloadId};
 use causeway_runtime::clock::unix_secs;
 use causeway_transport::is_revoked_close;
 use causeway_transport::{
@@ -32,6 +33,19 @@ pub(crate) struct JoinOutcome {
     /// Whether a pinned root was already trusted. If not, the saved trust revision no longer
     /// applies.
     pub(crate) trusted_before: bool,
+}
+
+/// The result of a successful attach.
+pub(crate) struct AttachOutcome {
+    pub(crate) cluster: ClusterFacts,
+    pub(crate) origin: GatewayOrigin,
+    pub(crate) attached: Attached,
+}
+
+impl From<IncarnationError> for AttemptError {
+    fn from(error: IncarnationError) -> Self {
+        Self::Retry(error.to_string())
+    }
 }
 
 /// Joins and attaches a sidecar. All attempts use the same key, so a gateway can recognize a retry
@@ -137,7 +151,10 @@ impl Enroller {
     }
 
     /// Joins with the credential. Returns `None` if the current SVID is still valid.
-    pub(crate) async fn join_if_needed(&mut self) -> Result<Option<JoinOutcome>, AttemptError> {
+    pub(crate) async fn join_if_needed(
+        &mut self,
+        incarnations: &Incarnations,
+    ) -> Result<Option<JoinOutcome>, AttemptError> {
         if !self.needs_to_join() {
             return Ok(None);
         }
@@ -149,7 +166,7 @@ impl Enroller {
         let trust_domain = self.expected.trust_domain.clone();
         let rule = ServerRule::Pinned { roots: roots.clone(), trust_domain };
         let dialed = self.dial(rule).await?;
-        let outcome = self.join(&credential, &dialed).await;
+        let outcome = self.join(&credential, &dialed, incarnations).await;
         self.finish_attempt(&dialed, &outcome);
         let (cluster, issued) = outcome?;
         let key = self.key.clone();
@@ -191,8 +208,10 @@ impl Enroller {
         &self,
         credential: &JoinCredential,
         dialed: &DialedGateway,
+        incarnations: &Incarnations,
     ) -> Result<(ClusterFacts, Issued), AttemptError> {
         let mut stream = self.open_stream(dialed, None).await?;
+        incarnations.check(&stream.origin())?;
         let csr = self.key.csr()?;
         let response = match credential {
             JoinCredential::Token(token) => {
@@ -232,17 +251,25 @@ impl Enroller {
     pub(crate) async fn attach(
         &mut self,
         workload: Option<WorkloadId>,
-    ) -> Result<(ClusterFacts, Attached), AttemptError> {
+        incarnations: &Incarnations,
+    ) -> Result<AttachOutcome, AttemptError> {
         let rule = ServerRule::GatewayOf(self.expected.trust_domain.clone());
         let dialed = self.dial(rule).await?;
         let outcome = async {
             let mut stream = self.open_stream(&dialed, workload).await?;
+            let origin = stream.origin();
             let failed = |error| classify_error(error, "attach", &dialed);
             let response = stream.request("attach", |request| Attach { request }.into()).await;
+            if response.is_err() {
+                // the refusal of a replaced registry is not final
+                incarnations.check(&origin)?;
+            }
             let violation = match response.map_err(failed)? {
                 ToSidecar::Attached(attached) if !attached.cid_keys.is_empty() => {
-                    self.gateway = Some(stream.welcome.node);
-                    return Ok((stream.welcome.cluster, attached));
+                    // failing here makes the next attempt prefer other addresses
+                    incarnations.classify(&origin, &attached.gateways)?;
+                    self.gateway = Some(origin.node);
+                    return Ok(AttachOutcome { cluster: stream.welcome.cluster, origin, attached });
                 }
                 ToSidecar::Attached(_) => "the attach response has no keys",
                 _ => "unexpected response to attach",
@@ -362,7 +389,9 @@ fn classify_error(
 ) -> AttemptError {
     let peer = dialed.peer.clone();
     match error {
-        ControlStreamError::Refused(refusal) if !is_transient(&refusal.reason) => {
+        ControlStreamError::Refused(refusal)
+            if !refusal.reason.known().is_some_and(is_transient) =>
+        {
             let reason = refusal.reason;
             let message = refusal.message;
             AttemptError::Fatal(BootstrapError::Refused { peer, what, reason, message })
@@ -371,11 +400,11 @@ fn classify_error(
             AttemptError::Fatal(BootstrapError::Revoked { cause: close_reason_text(&error) })
         }
         ControlStreamError::Stream(error) if is_fatal_close(error.reason()) => {
-            let reason = error.reason().to_owned();
+            let reason = error.reason().into();
             let message = error.to_string();
             AttemptError::Fatal(BootstrapError::Refused { peer, what, reason, message })
         }
-        ControlStreamError::Stream(error) if error.reason() == "tls-failed" => {
+        ControlStreamError::Stream(error) if error.reason() == ReasonCode::TlsFailed => {
             AttemptError::Retry(format!(
                 "{peer}: {error}; if the cluster was rebuilt, delete the state directory and use a \
                  new token"

@@ -1,8 +1,9 @@
 //! Looks up a single endpoint by IP address.
 
 use super::hedged_query::{GatewayQuery, QUERY_TIMEOUT, query_gateways};
-use super::session_request::{ENDPOINT_UNKNOWN, EndpointQuery, EndpointReply, SessionRequest};
+use super::session_request::{EndpointQuery, EndpointReply, SessionRequest};
 use super::shared_state::ClientState;
+use causeway_model::ReasonCode;
 use causeway_wire::view::EndpointView;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -28,9 +29,15 @@ pub(super) async fn find(
     shared: &ClientState,
     query: EndpointQuery,
 ) -> Result<Option<EndpointView>, EndpointLookupError> {
+    let failed = |cause: &str| {
+        tracing::debug!(service = %query.service, ip = %query.ip, cause, "cannot find an endpoint");
+        EndpointLookupError
+    };
     match timeout(QUERY_TIMEOUT, query_gateways(shared, &query)).await {
         Ok(Some(Ok(endpoint))) => Ok(Some(endpoint)),
-        Ok(Some(Err(refusal))) if refusal.reason == ENDPOINT_UNKNOWN => Ok(None),
-        _ => Err(EndpointLookupError),
+        Ok(Some(Err(refusal))) if refusal.reason == ReasonCode::EndpointUnknown => Ok(None),
+        Ok(Some(Err(refusal))) => Err(failed(&refusal.message)),
+        Ok(None) => Err(failed("no gateway is reachable")),
+        Err(_) => Err(failed("no gateway responded in time")),
     }
 }

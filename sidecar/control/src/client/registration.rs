@@ -1,6 +1,6 @@
 //! The services that this workload registers with gateways. Pure.
 
-use causeway_model::{Health, ServiceName};
+use causeway_model::{Health, MaybeKnown, ReasonCode, ServiceName};
 use causeway_wire::control::{ReportHealth, ServedService};
 
 /// The services that this workload currently serves.
@@ -84,7 +84,7 @@ impl LocalRegistration {
 #[error("the gateway refused to register this workload ({reason}): {message}")]
 pub struct RegistrationError {
     /// The gateway's stable reason code.
-    pub reason: String,
+    pub reason: MaybeKnown<ReasonCode>,
     /// The gateway's message for the operator.
     pub message: String,
 }

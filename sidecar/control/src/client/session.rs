@@ -6,6 +6,7 @@
 mod inbound;
 mod outbound;
 
+use super::configuration_feed::ConfigurationFeed;
 use super::session_request::{EndpointReply, SessionRequest};
 use super::shared_state::ClientState;
 use super::vips::{VipQuery, VipQueryReply};
@@ -13,15 +14,16 @@ use crate::bootstrap::clocks_agree;
 use crate::control_stream::{ControlStream, ControlStreamError};
 use crate::timestamp::format_timestamp;
 use causeway_identity::{ServerRule, Svid, client_config};
-use causeway_model::{NodeId, SpiffeId};
+use causeway_model::{NodeId, ReasonCode, SpiffeId};
 use causeway_runtime::clock::{next_tick, unix_secs};
+use causeway_runtime::{InSpan, log_span};
 use causeway_transport::{
     Connection, ConnectionError, ConnectionKind, FrameError, OverlayDestination, OverlayEndpoint,
     SessionWatchdog, close_reason, close_reason_text,
 };
+use causeway_wire::alpn;
 use causeway_wire::control::{Issued, Welcome};
 use causeway_wire::view::Refusal;
-use causeway_wire::{CloseCode, alpn};
 use inbound::SessionReader;
 use outbound::SessionWriter;
 use parking_lot::{Mutex, MutexGuard};
@@ -79,15 +81,17 @@ impl From<&ControlStreamError> for SessionLoss {
             ControlStreamError::Stream(FrameError::Connection(error)) => {
                 is_overloaded(close_reason(error))
             }
-            ControlStreamError::Refused(refusal) => is_overloaded(&refusal.reason),
+            ControlStreamError::Refused(refusal) => {
+                refusal.reason.known().is_some_and(is_overloaded)
+            }
             _ => false,
         };
         Self { cause: error.to_string(), overloaded }
     }
 }
 
-fn is_overloaded(reason: &str) -> bool {
-    reason == CloseCode::Overloaded.reason() || reason == "connection-refused"
+fn is_overloaded(reason: ReasonCode) -> bool {
+    matches!(reason, ReasonCode::Overloaded | ReasonCode::ConnectionRefused)
 }
 
 /// Resolves when gateway `node` is silent, or may have given up on `connection`.
@@ -180,25 +184,26 @@ impl GatewaySession {
         let node = self.node;
         let stop = self.stop.clone();
         let began = Instant::now();
+        let session = Box::pin(self.connect_and_serve());
         let lost = tokio::select! {
             biased;
             // dropping the connection closes it with code 0 (done)
             () = stop.cancelled() => None,
-            lost = self.connect_and_serve() => Some(lost),
+            lost = session.in_span(|| log_span!("session", gateway = %node)) => Some(lost),
         };
         let _ = events.send((node, SessionEvent::Ended { lost, duration: began.elapsed() })).await;
     }
 
     /// Runs the connection and returns why it ended.
     async fn connect_and_serve(self) -> SessionLoss {
-        let svid = self.shared.svid.current();
+        let svid = self.shared.identity.svid.current();
         let shared = self.shared.clone();
         let node = self.node;
         let connection = match self.connect().await {
             Ok(connection) => connection,
             Err(lost) => return lost,
         };
-        let error = match ControlStream::open(&connection, Some(self.shared.workload)).await {
+        let error = match ControlStream::open(&connection, Some(self.shared.workload.id)).await {
             Ok(stream) => match self.check_welcome(&stream.welcome) {
                 Ok(()) => tokio::select! {
                     error = self.serve(&connection, stream, svid.clone()) => error,
@@ -209,7 +214,7 @@ impl GatewaySession {
             Err(error) => error,
         };
         if error.is_revoked() {
-            shared.on_svid_revoked(&svid, error.to_string());
+            shared.identity.on_revoked(&svid, error.to_string());
         }
         SessionLoss::from(&error)
     }
@@ -218,8 +223,13 @@ impl GatewaySession {
         let cluster = &self.shared.cluster;
         let node = self.node;
         let rule = ServerRule::GatewayNode(SpiffeId::gateway(&cluster.trust_domain, node));
-        let tls = client_config(rule, &self.shared.bundles, Some(&self.shared.svid), alpn::CTL)
-            .map_err(|error| SessionLoss::new(error.to_string()))?;
+        let tls = client_config(
+            rule,
+            &self.shared.identity.bundles,
+            Some(&self.shared.identity.svid),
+            alpn::CTL,
+        )
+        .map_err(|error| SessionLoss::new(error.to_string()))?;
         let destination = OverlayDestination::Gateway { cluster: cluster.id, node };
         let connecting = self
             .endpoint
@@ -259,6 +269,7 @@ impl GatewaySession {
         stream: ControlStream,
         svid: Arc<Svid>,
     ) -> ControlStreamError {
+        let origin = stream.origin();
         let ControlStream { reader, writer, welcome, .. } = stream;
         let protocol = welcome.version.protocol;
         let context = Arc::new(SessionContext {
@@ -268,9 +279,12 @@ impl GatewaySession {
             registered: watch::Sender::new(None),
             svid,
         });
-        self.shared.addresses.on_session_opened(self.node, protocol);
+        let feed = match ConfigurationFeed::open(self.shared.clone(), &origin, protocol) {
+            Ok(feed) => feed,
+            Err(error) => return error.into(),
+        };
         context.emit(SessionEvent::Connected).await;
-        let inbound = SessionReader::new(reader, self.shared.clone(), context.clone(), protocol);
+        let inbound = SessionReader::new(reader, self.shared.clone(), context.clone(), feed);
         let outbound = SessionWriter::new(writer, self.shared, context, self.requests, protocol);
         tokio::select! {
             ended = inbound.run(connection) => ended,

@@ -19,9 +19,6 @@ pub(super) enum SessionRequest {
     Deregister(oneshot::Sender<()>),
 }
 
-/// Refusal reason for an endpoint that does not exist.
-pub(super) const ENDPOINT_UNKNOWN: &str = "endpoint-unknown";
-
 /// A gateway's reply to an endpoint query.
 pub(super) type EndpointReply = Result<EndpointView, Refusal>;
 

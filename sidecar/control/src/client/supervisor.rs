@@ -9,7 +9,8 @@ use super::session_request::SessionRequest;
 use super::session_selection::{
     ExistingSession, SessionCandidate, UNRESPONSIVE_GRACE, plan_sessions,
 };
-use super::shared_state::{ClientState, ControlStatus};
+use super::session_table::ControlStatus;
+use super::shared_state::ClientState;
 use crate::log_throttle::MessageThrottle;
 use crate::sync::send_if_changed;
 use causeway_model::{Backoff, GatewayRole, NodeId};
@@ -138,7 +139,7 @@ impl SessionSupervisor {
     pub(super) async fn run(mut self) {
         let token = self.tasks.token();
         let mut paths = self.shared.overlay.gateway_changes();
-        let mut gateways = self.shared.gateways.subscribe();
+        let mut gateways = self.shared.config.published.gateways.subscribe();
         loop {
             let now = Instant::now();
             self.reconcile(now);
@@ -178,7 +179,7 @@ impl SessionSupervisor {
         let candidates = self.candidates(&statuses, now);
         let alive = self.history.values().filter(|history| history.alive).count();
         self.shared.metrics.gateways_alive.set(i64::try_from(alive).unwrap_or(i64::MAX));
-        if !self.shared.leaving.is_cancelled() {
+        if !self.shared.sessions.leaving.is_cancelled() {
             let existing: Vec<ExistingSession> = self
                 .running
                 .iter()
@@ -187,12 +188,13 @@ impl SessionSupervisor {
                     ready: session.registered || session.refused.is_some(),
                 })
                 .collect();
-            let plan = plan_sessions(self.shared.workload, self.count, &candidates, &existing);
+            let plan = plan_sessions(self.shared.workload.id, self.count, &candidates, &existing);
             if self.may_start(now, !plan.start.is_empty()) {
                 plan.start.into_iter().for_each(|node| self.start(node, &statuses));
             }
             for node in plan.stop {
                 if let Some(session) = self.running.get(&node) {
+                    tracing::debug!(gateway = %node, "closing a session that is no longer needed");
                     session.stop.cancel();
                 }
             }
@@ -240,7 +242,7 @@ impl SessionSupervisor {
         statuses: &[GatewayPathStatus],
         now: Instant,
     ) -> Vec<SessionCandidate> {
-        let facts = self.shared.gateways.borrow().clone();
+        let facts = self.shared.config.published.gateways.borrow().clone();
         let answering: BTreeSet<NodeId> =
             statuses.iter().filter(|s| s.alive).map(|s| s.node).collect();
         self.history.retain(|node, _| facts.iter().any(|gateway| gateway.node == *node));
@@ -266,13 +268,14 @@ impl SessionSupervisor {
                 None => now < history.retry_at,
             };
             let since = now.saturating_duration_since(history.since);
-            let distance = self.shared.distance(gateway);
+            let distance = self.shared.workload.distance(gateway);
             candidates.push(SessionCandidate { node, distance, alive, since, blocked });
         }
         candidates
     }
 
     fn start(&mut self, node: NodeId, statuses: &[GatewayPathStatus]) {
+        tracing::debug!(gateway = %node, "opening a session");
         let (requests, receiver) = mpsc::channel(REQUEST_QUEUE);
         let stop = self.tasks.token().child_token();
         let session = GatewaySession {
@@ -307,7 +310,7 @@ impl SessionSupervisor {
         match event {
             SessionEvent::Connected => {
                 session.connected = true;
-                self.shared.set_session(node, Some(session.requests.clone()));
+                self.shared.sessions.insert(node, session.requests.clone());
                 self.shared.metrics.connections.inc();
                 tracing::info!(gateway = %node, "control connection established");
             }
@@ -330,7 +333,7 @@ impl SessionSupervisor {
                 // accepted the registration
                 let ends = fatal && !self.running.values().any(|session| session.registered);
                 if changed && !ends {
-                    let reason = error.reason;
+                    let reason = error.reason.as_str();
                     let message = error.message;
                     tracing::warn!(
                         gateway = %node, reason, message, fatal,
@@ -354,11 +357,11 @@ impl SessionSupervisor {
         now: Instant,
     ) {
         let Some(session) = self.running.remove(&node) else { return };
-        self.shared.on_session_closed(node);
+        self.shared.on_session_closed(node, now);
         if session.connected {
             self.shared.metrics.connections.dec();
         }
-        let leaving = self.shared.leaving.is_cancelled();
+        let leaving = self.shared.sessions.leaving.is_cancelled();
         let Some(history) = self.history.get_mut(&node) else { return };
         if session.orphaned && lost.is_none() && !leaving {
             self.shared.metrics.reconnects.inc();
@@ -384,6 +387,8 @@ impl SessionSupervisor {
                 gateway = %node, stood, cause = lost.cause,
                 "control connection lost, retrying"
             );
+        } else {
+            tracing::debug!(gateway = %node, cause = lost.cause, "control connection lost again");
         }
         history.cause = Some(lost.cause);
     }
@@ -401,7 +406,7 @@ impl SessionSupervisor {
         let disconnected = !connected.iter().any(answers);
         self.disconnected_since =
             if disconnected { Some(self.disconnected_since.unwrap_or(now)) } else { None };
-        let leaving = self.shared.leaving.is_cancelled();
+        let leaving = self.shared.sessions.leaving.is_cancelled();
         let isolated_since = self.disconnected_since.filter(|&since| {
             !leaving && now.saturating_duration_since(since) >= self.isolation_timeout
         });
@@ -434,7 +439,7 @@ impl SessionSupervisor {
         self.report_isolation(isolated_since, any_alive, connected.len());
         let state =
             ControlStatus { connected, registered, error, registration_error, isolated_since };
-        send_if_changed(&self.shared.status, state);
+        send_if_changed(&self.shared.sessions.status, state);
     }
 
     /// Updates the isolation metric and logs when isolation begins and ends.
@@ -444,15 +449,16 @@ impl SessionSupervisor {
         any_alive: bool,
         connections: usize,
     ) {
-        let was = self.shared.status.borrow().isolated_since;
+        let was = self.shared.sessions.status.borrow().isolated_since;
         self.shared.metrics.alone.set(i64::from(isolated_since.is_some()));
         match (was, isolated_since) {
             (None, Some(_)) => tracing::warn!(
                 probes_answered = any_alive,
                 known_services = self.shared.services.count_known(),
-                svid_expires_at = crate::timestamp::format_timestamp(
-                    causeway_runtime::clock::unix_secs(self.shared.svid.current().not_after())
-                ),
+                svid_expires_at =
+                    crate::timestamp::format_timestamp(causeway_runtime::clock::unix_secs(
+                        self.shared.identity.svid.current().not_after()
+                    )),
                 "no gateway is reachable: connections within the cluster continue with cached \
                  service data, but no updates arrive until a gateway is back"
             ),

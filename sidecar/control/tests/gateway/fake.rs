@@ -422,14 +422,14 @@ fn answers(
     message: ToGateway,
 ) -> Vec<ToSidecar> {
     let refused = |request: u32, reason: &str| {
-        vec![Refusal { request, reason: reason.to_owned(), message: "no".to_owned() }.into()]
+        vec![Refusal { request, reason: reason.into(), message: "no".to_owned() }.into()]
     };
     match message {
         ToGateway::Hello(_) => {
             let unix_time = unix_now() + world.ahead.load(Ordering::Relaxed);
             let version = world.version.lock().unwrap().clone();
             let cluster = world.facts.clone();
-            vec![Welcome { version, cluster, node, unix_time }.into()]
+            vec![Welcome { version, cluster, node, unix_time, lineage: None }.into()]
         }
         ToGateway::Join(join) => {
             let bound_to = exporter(connection, EXPORTER_LABEL, b"").unwrap();
@@ -533,5 +533,12 @@ fn vip_is(
         return vec![VipIs { request, name, vip }.into()];
     }
     let reason = world.vip_refusal.lock().unwrap().clone().unwrap_or_else(|| reason.to_owned());
-    vec![Refusal { request, reason, message: "no: ask for something else".to_owned() }.into()]
+    vec![
+        Refusal {
+            request,
+            reason: reason.into(),
+            message: "no: ask for something else".to_owned(),
+        }
+        .into(),
+    ]
 }

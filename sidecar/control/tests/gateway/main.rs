@@ -375,11 +375,7 @@ async fn a_refused_registration_is_reported_and_retried_if_transient() {
     let world = World::new("iad.mesh");
     let gateway = FakeGateway::start(&world, 1, "127.0.0.1:0");
     let refusal = |reason: &str| {
-        Some(Refusal {
-            request: 0,
-            reason: reason.to_owned(),
-            message: "the ports differ".to_owned(),
-        })
+        Some(Refusal { request: 0, reason: reason.into(), message: "the ports differ".to_owned() })
     };
     *world.refuse.lock().unwrap() = refusal("no-quorum");
     let joined =
@@ -395,7 +391,7 @@ async fn a_refused_registration_is_reported_and_retried_if_transient() {
     sidecar.control.drain();
     until("the mistake is known", || sidecar.state().registration_error.is_some()).await;
     let error = sidecar.state().registration_error.unwrap();
-    assert_eq!(error.reason, "ports-differ");
+    assert_eq!(error.reason.as_str(), "ports-differ");
     assert!(error.to_string().contains("the ports differ"), "{error}");
     sidecar.stop().await;
 }
@@ -464,7 +460,7 @@ async fn a_persistent_may_not_serve_refusal_soon_becomes_an_error() {
     let world = World::new("iad.mesh");
     let gateway = FakeGateway::start(&world, 1, "127.0.0.1:0");
     world.uses.store(2, Ordering::Relaxed);
-    let reason = "may-not-serve".to_owned();
+    let reason = "may-not-serve".into();
     let message = "ask the operator".to_owned();
     *world.refuse.lock().unwrap() = Some(Refusal { request: 0, reason, message });
     let joined =
@@ -482,7 +478,7 @@ async fn a_persistent_may_not_serve_refusal_soon_becomes_an_error() {
         heard.iter().filter(|(_, message)| matches!(message, ToGateway::Register(_))).count()
     };
     assert!(asked >= 2, "it asked {asked} times before it believed the refusal");
-    assert_eq!(sidecar.state().registration_error.unwrap().reason, "may-not-serve");
+    assert_eq!(sidecar.state().registration_error.unwrap().reason.as_str(), "may-not-serve");
     sidecar.stop().await;
 
     // Brief registry lag is not a configuration error.

@@ -1,7 +1,7 @@
 //! Traffic and status are reported once, to one gateway.
 
 use super::*;
-use causeway_model::Protocol;
+use causeway_model::{Protocol, ReasonCode};
 use causeway_telemetry::{TrafficKind, TrafficParties, TrafficRecord, TrafficSink};
 use causeway_wire::control::own_version;
 use causeway_wire::telemetry::{ObservedBy, SidecarProblem, TapFilter, Taps, TrafficReport};
@@ -28,7 +28,7 @@ fn refuse(traffic: &TrafficSink, service: &str) {
         path: None,
         status: None,
         grpc_status: None,
-        reason: "no-endpoint",
+        reason: ReasonCode::NoEndpoint,
         detail: "",
         peer_refusal: None,
         is_aborted_by_server: false,
@@ -108,9 +108,9 @@ async fn problems_and_tapped_records_reach_another_gateway_after_a_crash() {
     until("the status is reported", || !reports(&world).is_empty()).await;
     let first = reports(&world)[0].0;
     gateways.iter().find(|gateway| gateway.node == first).unwrap().crash();
-    let reason = "dns-loop".to_owned();
+    let reason = ReasonCode::DnsLoop.into();
     let text = "3 queries".to_owned();
-    traffic.set_problems("dns-loop", vec![SidecarProblem { reason, service: None, text }]);
+    traffic.set_problems(ReasonCode::DnsLoop, vec![SidecarProblem { reason, service: None, text }]);
     let has_report = |is_wanted: fn(&TrafficReport) -> bool| {
         reports(&world).iter().any(|(node, report)| *node != first && is_wanted(report))
     };

@@ -3,6 +3,7 @@
 use super::*;
 use crate::frame::{HttpFrameKind, MAX_HEAD, data, frame, header, trailers};
 use crate::head::ResponseHead;
+use causeway_model::ReasonCode;
 use http::StatusCode;
 use http_body_util::BodyExt;
 use proptest::prelude::*;
@@ -62,17 +63,17 @@ async fn a_truncated_message_is_an_error() {
     for (last, reason) in [
         (None, "stream-closed"),
         (Some(MessageReadError::Reset(32)), "tcp-reset"),
-        (Some(MessageReadError::ConnectionLost("timed-out")), "timed-out"),
+        (Some(MessageReadError::ConnectionLost(ReasonCode::TimedOut)), "timed-out"),
     ] {
         let chunks = [Ok(Bytes::from(cut.clone()).slice(..6))].into_iter().chain(last.map(Err));
         let error = script(chunks).body(&HeaderMap::new(), false).collect().await.unwrap_err();
-        assert_eq!(error.reason(), reason);
+        assert_eq!(error.reason().as_str(), reason);
     }
     let twice = [head(false), head(false)].map(Ok);
     let mut reader = script(twice);
     let _first: ResponseHead = reader.head().await.unwrap();
     let error = reader.body(&HeaderMap::new(), false).collect().await.unwrap_err();
-    assert_eq!(error.reason(), "protocol-violation");
+    assert_eq!(error.reason().as_str(), "protocol-violation");
 }
 
 fn raw_frame(kind: HttpFrameKind, payload: &[u8]) -> Vec<u8> {

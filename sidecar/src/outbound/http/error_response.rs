@@ -3,15 +3,15 @@
 use super::exchange::{ReceivedResponse, RequestRemainder};
 use super::response_body::ProxyResponseBody;
 use crate::access_log::AccessLogEntry;
+use crate::first_bytes::{DetectedProtocol, is_http2, sniff};
 use crate::local_response::{ErrorFormat, LocalResponse, denial_prefix};
 use crate::outbound::AcceptedConnection;
 use crate::outbound::error::OutboundError;
-use crate::outbound::protocol_detection::{
-    DetectedProtocol, LATE_REQUEST_TIMEOUT, is_http2, sniff,
-};
+use crate::outbound::protocol_detection::LATE_REQUEST_TIMEOUT;
 use causeway_http::{
     AppBody, Http2Limits, HttpRefusal, RefusingHop, ResetStream, serve_http1, serve_http2,
 };
+use causeway_model::ReasonCode;
 use causeway_wire::CloseCode;
 use http::header::CONNECTION;
 use http::{HeaderValue, Request, Response};
@@ -53,14 +53,15 @@ pub(super) fn invalid_body_response(
     access: AccessLogEntry,
 ) -> Response<ProxyResponseBody> {
     let text = format!("invalid request body: {error}");
-    let mut response = refuse_request("bad-request", text, RefusingHop::Client, format, access);
+    let mut response =
+        refuse_request(ReasonCode::BadRequest, text, RefusingHop::Client, format, access);
     response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     response
 }
 
 /// Logs that `hop` refused a request, and builds the response.
 pub(super) fn refuse_request(
-    reason: &'static str,
+    reason: ReasonCode,
     text: String,
     hop: RefusingHop,
     format: ErrorFormat,
@@ -105,7 +106,13 @@ pub(super) async fn read_denial_text(received: ReceivedResponse) -> String {
         writer.finish();
     }
     let body = Limited::new(reader.body(&head.headers, head.empty), MAX_DENIAL_BYTES);
-    let collected = timeout(DENIAL_TIMEOUT, body.collect()).await.ok().and_then(Result::ok);
+    let collected = timeout(DENIAL_TIMEOUT, body.collect())
+        .await
+        .unwrap_or_else(|elapsed| Err(elapsed.into()))
+        .inspect_err(|error| {
+            tracing::debug!(%error, "cannot read why the server refused");
+        })
+        .ok();
     let text = collected.and_then(|collected| String::from_utf8(collected.to_bytes().into()).ok());
     let text = text.as_deref().and_then(|text| text.strip_prefix(&denial_prefix()));
     text.unwrap_or(CloseCode::Denied.meaning()).trim_end().to_owned()

@@ -22,10 +22,10 @@ use crate::quic_stream::StreamHalves;
 use crate::routing::{BackendPermit, OutboundRoute};
 use bytes::Bytes;
 use causeway_http::{
-    AppBody, HeadError, MAX_INTERIM, MessageReadError, MessageReader, MessageWriter, REASON,
-    RequestHead, ResponseHead, frame, part,
+    AppBody, HeadError, MAX_INTERIM, MessageReadError, MessageReader, MessageWriter, RequestHead,
+    ResponseHead, frame, part, refusal_reason,
 };
-use causeway_model::Protocol;
+use causeway_model::{Protocol, ReasonCode};
 use causeway_transport::{DataRecvStream, VarInt, read_frame};
 use causeway_wire::CloseCode;
 use causeway_wire::data::{MAX_STREAM_HEADER, StreamHeader};
@@ -77,6 +77,7 @@ impl RequestSender {
             }
             match read_final_head(&mut accepted.reader, &opener.interim).await {
                 Ok(head) if left > 0 && opener.take_crash_retry(&head) => {
+                    tracing::debug!("retrying: the application closed without a response");
                     access.record_response(head.status, &head.headers);
                     opener.avoid(access.endpoint());
                     self.retries.inc();
@@ -91,8 +92,13 @@ impl RequestSender {
                         opener.may_repeat() && relay_end_of(&error).is_some()
                     };
                     if left == 0 || !again {
+                        tracing::debug!(
+                            %error, is_safe = again, attempts_left = left,
+                            "not retrying"
+                        );
                         return Err(response_error(&error, access));
                     }
+                    tracing::debug!(%error, "retrying");
                     self.retries.inc();
                 }
             }
@@ -179,7 +185,7 @@ impl RequestOpener {
     /// may crash the application.
     pub(super) fn take_crash_retry(&mut self, response: &ResponseHead) -> bool {
         self.has_crash_retry
-            && response.headers.get(REASON).is_some_and(|reason| reason == "upstream-closed")
+            && refusal_reason(&response.headers) == Some(ReasonCode::UpstreamClosed)
             && self.may_repeat()
             && std::mem::take(&mut self.has_crash_retry)
     }
@@ -224,7 +230,10 @@ impl RequestOpener {
     /// Reads and encodes the next part of the body.
     async fn next_frames(&mut self, meter: &ByteMeter) -> Result<Vec<Bytes>, OpenAttemptError> {
         let frame = match self.body.frame().await {
-            Some(next) => next.map_err(|_| client_gone())?,
+            Some(next) => next.map_err(|error| {
+                tracing::debug!(%error, "cannot read the request body");
+                client_gone()
+            })?,
             // the stream stays open for the tunnel, so empty trailers end the body
             None if self.tunnel => Frame::trailers(HeaderMap::new()),
             None => {
@@ -233,7 +242,10 @@ impl RequestOpener {
             }
         };
         self.complete |= self.tunnel && frame.is_trailers();
-        let (parts, count) = part(frame).map_err(|_| client_gone())?;
+        let (parts, count) = part(frame).map_err(|error| {
+            tracing::debug!(%error, "cannot encode the request body");
+            client_gone()
+        })?;
         meter.add_to_mesh(count);
         self.bytes += count;
         if self.bytes <= MAX_REPLAY_BYTES || !self.tunnel {

@@ -9,7 +9,8 @@ use crate::outbound::open_stream::StreamConnector;
 use crate::outbound::opener::StreamOpener;
 use crate::routing::{OutboundRoute, RoutedRequest};
 use causeway_http::{MessageReadError, ResponseHead, is_denied, is_rate_limited};
-use causeway_runtime::Drain;
+use causeway_model::ReasonCode;
+use causeway_runtime::{Drain, InSpan, log_span};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
@@ -52,19 +53,29 @@ impl HedgeSender {
         route: &OutboundRoute,
         access: &mut AccessLogEntry,
     ) -> HedgeWinner {
-        let Some(mut copy) = opener.buffered() else { return HedgeWinner::First(first.await) };
+        let Some(mut copy) = opener.buffered() else {
+            tracing::debug!("not hedging: the request cannot be copied");
+            return HedgeWinner::First(first.await);
+        };
         if let Ok(head) = timeout(after, &mut first).await {
             return HedgeWinner::First(head);
         }
         let permit = routed.try_acquire();
-        if permit.is_err() || !routed.may_hedge() {
+        if let Err(error) = &permit {
+            tracing::debug!(%error, "not hedging");
             return HedgeWinner::First(first.await);
         }
+        if !routed.may_hedge() {
+            tracing::debug!("not hedging: the rule's hedge.budget is exhausted");
+            return HedgeWinner::First(first.await);
+        }
+        tracing::debug!(?after, "hedging");
         opener.avoided().iter().for_each(|tried| copy.avoid(Some(*tried)));
         copy.avoid(access.endpoint());
         let mut other = access.for_hedge(self.drain.guard());
-        other.set_reason("outrun");
-        let mut hedge = pin!(self.send_hedge(copy, route.clone(), other));
+        other.set_reason(ReasonCode::Outrun);
+        let hedge = pin!(self.send_hedge(copy, route.clone(), other));
+        let mut hedge = hedge.in_span(|| log_span!("hedge"));
         let (head, hedge) = tokio::select! {
             biased;
             head = &mut first => match head {
@@ -75,6 +86,7 @@ impl HedgeSender {
         };
         match (head, hedge) {
             (first, Some(HedgeResponse { accepted, head, access: winner })) => {
+                tracing::debug!("using the response to the hedge");
                 let mut loser = std::mem::replace(access, winner);
                 (access.role, loser.role) = (AttemptRole::Used, AttemptRole::Unused);
                 if let Some(Err(error)) = &first {
@@ -82,7 +94,7 @@ impl HedgeSender {
                     loser.record_failure(error.reason(), error);
                 } else {
                     loser.pick().into_iter().for_each(EndpointPick::record_wait);
-                    loser.set_reason("outrun");
+                    loser.set_reason(ReasonCode::Outrun);
                 }
                 HedgeWinner::Second(Box::new(accepted), head)
             }

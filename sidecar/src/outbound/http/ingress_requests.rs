@@ -14,8 +14,9 @@ use crate::wake_filter::poll_when_woken;
 use bytes::Bytes;
 use causeway_http::{
     AppBody, HEADER_TIMEOUT, HOP, Http1Socket, Http2Limits, HttpRefusal, REASON, RefusingHop,
-    serve_http1, serve_http2,
+    refusal_reason, serve_http1, serve_http2,
 };
+use causeway_model::ReasonCode;
 use http::header::{CONNECTION, CONTENT_LENGTH};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
 use std::pin::pin;
@@ -68,7 +69,10 @@ impl RequestProxy {
                 });
                 let error =
                     served.await.err().filter(|error| !error.is_io() && !error.is_remote())?;
-                return Some(HttpRefusal { reason: "bad-request", text: error.to_string() });
+                return Some(HttpRefusal {
+                    reason: ReasonCode::BadRequest,
+                    text: error.to_string(),
+                });
             }
             let socket = Http1Socket::layered(Arc::clone(&client.tcp), io);
             let connection = ClientConnection::default();
@@ -108,7 +112,7 @@ impl RequestProxy {
                         self.refuse_outside(
                             &client,
                             &request,
-                            HttpRefusal { reason: "no-gateway", text },
+                            HttpRefusal { reason: ReasonCode::NoGateway, text },
                         )
                     }
                 }
@@ -154,7 +158,7 @@ fn hide_details(response: &mut Response<ProxyResponseBody>) {
         return;
     }
     // its body is meant for the client
-    if reason == crate::external_auth::AUTH_DENIED {
+    if refusal_reason(response.headers()) == Some(ReasonCode::AuthDenied) {
         return;
     }
     let text = Bytes::from([reason.as_bytes(), b"\n"].concat());

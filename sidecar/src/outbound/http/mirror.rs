@@ -8,7 +8,9 @@ use crate::outbound::OutboundAdmission;
 use crate::outbound::open_stream::StreamConnector;
 use crate::routing::OutboundRoute;
 use crate::trace::RecordTrace;
-use causeway_wire::CloseCode;
+use causeway_model::ReasonCode;
+use causeway_runtime::logs::current_span;
+use causeway_runtime::{InSpan, log_span};
 use http_body_util::BodyExt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,17 +42,21 @@ impl MirrorSender {
         trace: RecordTrace,
     ) {
         for route in routes {
-            let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else { return };
+            let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else {
+                tracing::debug!(limit = MAX_MIRRORS, "not mirroring: too many are in flight");
+                return;
+            };
             let sender = Arc::clone(self);
             let request = request.clone();
             let route = route.clone();
-            tokio::spawn(async move {
+            let mirror = async move {
                 tokio::select! {
                     _ = timeout(MIRROR_TIMEOUT, sender.send_mirror(request, route, trace)) => {}
                     () = sender.admission.force_close.cancelled() => {}
                 }
                 drop(permit);
-            });
+            };
+            tokio::spawn(mirror.in_span(|| log_span!("mirror")).in_span(current_span()));
         }
     }
 
@@ -78,7 +84,7 @@ impl MirrorSender {
             Ok(())
         };
         match drained.await {
-            Ok(()) => access.set_reason(CloseCode::Done.reason()),
+            Ok(()) => access.set_reason(ReasonCode::Done),
             Err::<_, causeway_http::MessageReadError>(error) => {
                 access.record_failure(error.reason(), &error)
             }

@@ -5,11 +5,12 @@ use super::exchange::{RequestRemainder, RouteGuards, UploadFuture};
 use super::idle::OpenRequestGuard;
 use super::response_error::relay_end_of;
 use crate::access_log::{AccessLogEntry, grpc_status};
-use crate::peer::{PeerConnection, StreamLease};
+use crate::peer::{StreamLease, StreamPeer};
 use crate::quic_stream::RelayEnd;
 use crate::routing::BackendPermit;
 use bytes::Bytes;
 use causeway_http::{MeshBody, MessageReadError};
+use causeway_model::ReasonCode;
 use causeway_wire::CloseCode;
 use http_body_util::Full;
 use hyper::body::{Body, Frame, SizeHint};
@@ -36,7 +37,7 @@ pub(crate) struct ProxyResponseBody {
 impl ProxyResponseBody {
     /// A body from an endpoint.
     pub(super) fn from_peer(
-        body: MeshBody<PeerConnection>,
+        body: MeshBody<StreamPeer>,
         rest: RequestRemainder,
         access: AccessLogEntry,
         lease: StreamLease,
@@ -55,7 +56,7 @@ impl ProxyResponseBody {
         };
         let mut open = InFlightRequest { rest, access, lease, deadline, _permit: guards.permit };
         // until the body is fully read, a drop means the application disconnected
-        open.access.set_reason(CloseCode::TcpReset.reason());
+        open.access.set_reason(ReasonCode::TcpReset);
         open.check_complete(&body);
         let peer = Box::new(PeerResponseBody { body, open: Some(open) });
         Self { source: ResponseBodySource::Peer(peer), open: None }
@@ -76,7 +77,7 @@ enum ResponseBodySource {
 
 /// A response body from a peer, with the unfinished part of its request.
 struct PeerResponseBody {
-    body: MeshBody<PeerConnection>,
+    body: MeshBody<StreamPeer>,
     open: Option<InFlightRequest>,
 }
 
@@ -127,7 +128,7 @@ impl InFlightRequest {
         self.deadline = None;
         let text =
             "the response did not complete within the timeout set by the route or the client";
-        self.access.record_failure("request-timeout", &text);
+        self.access.record_failure(ReasonCode::RequestTimeout, &text);
         Some(MessageReadError::Reset(CloseCode::DeadlineExceeded.code().into()))
     }
 
@@ -147,7 +148,7 @@ impl InFlightRequest {
     fn record_frame(
         &mut self,
         next: &Option<Result<Frame<Bytes>, MessageReadError>>,
-        body: &MeshBody<PeerConnection>,
+        body: &MeshBody<StreamPeer>,
     ) {
         match next {
             Some(Ok(frame)) => {
@@ -169,7 +170,7 @@ impl InFlightRequest {
     }
 
     /// Records success if the whole response has been read.
-    fn check_complete(&mut self, body: &MeshBody<PeerConnection>) {
+    fn check_complete(&mut self, body: &MeshBody<StreamPeer>) {
         if body.is_end_stream() {
             self.access.record_relay_end(RelayEnd::Done, self.lease.peer());
         } else if body.is_complete() {

@@ -29,7 +29,7 @@ pub(super) fn response_error(error: &MessageReadError, access: &AccessLogEntry) 
 pub(super) fn relay_end_of(error: &MessageReadError) -> Option<RelayEnd> {
     match error {
         MessageReadError::Reset(code) => Some(RelayEnd::Stream(*code)),
-        MessageReadError::ConnectionLost(reason) => Some(RelayEnd::Connection(reason)),
+        MessageReadError::ConnectionLost(reason) => Some(RelayEnd::Connection(*reason)),
         _ => None,
     }
 }

@@ -14,6 +14,7 @@ use crate::outbound::open_stream::StreamConnector;
 use crate::routing::{BackendOutcome, OutboundRoute, RoutedRequest};
 use causeway_balance::EndpointFault;
 use causeway_http::{REASON, ResponseHead, is_denied, is_rate_limited};
+use causeway_model::ReasonCode;
 use causeway_policy::route::AttemptFailure as Cause;
 use http::{Method, StatusCode};
 use prometheus_client::metrics::counter::Counter;
@@ -70,7 +71,7 @@ impl RoutedSender {
         }
         let mut prior_attempts = 0;
         loop {
-            access.await_step(AwaitedStep::Local("max-requests"));
+            access.await_step(AwaitedStep::Local(ReasonCode::MaxRequests));
             let acquired = async { routed.acquire().await.map_err(OutboundError::from) };
             let mut permit = with_deadline(routed.deadline.at(), acquired).await?;
             let began = Instant::now();
@@ -88,6 +89,9 @@ impl RoutedSender {
                 }
                 access.record_response(head.status, &head.headers);
             }
+            if let Err(failure) = &attempt {
+                tracing::debug!(reason = %failure.reason(), %failure, "got no response");
+            }
             // a shorter timeout is not held against the endpoint
             let min_time = self.config.attempt_timeout.get() / 10;
             let too_short = matches!(&attempt, Err(OutboundError::RequestTimeout { .. }))
@@ -102,8 +106,10 @@ impl RoutedSender {
                 permit.record(end);
             }
             if prior_attempts == 0 && !routed.mirrors.is_empty() {
-                let mirror = |request| self.mirrors.mirror(request, &routed.mirrors, access.trace);
-                opener.buffered().iter().for_each(mirror);
+                match opener.buffered() {
+                    Some(request) => self.mirrors.mirror(&request, &routed.mirrors, access.trace),
+                    None => tracing::debug!("not mirroring: the request cannot be copied"),
+                }
             }
             let pause = match routed.retry() {
                 Some(_) => {
@@ -112,6 +118,9 @@ impl RoutedSender {
                 None => self.default_retry_delay(&attempt, &mut opener, prior_attempts),
             };
             let Some(pause) = pause else {
+                if routed.retry().is_none() && !causes.is_empty() {
+                    tracing::debug!(?causes, "not retrying: the rule has no retry policy");
+                }
                 let response = finish(opener, attempt?, until, access).await;
                 let end = match &response {
                     _ if access.wait().is_some_and(|wait| wait.upload_error().is_some()) => None,
@@ -140,6 +149,7 @@ impl RoutedSender {
                 };
                 return Ok(response);
             };
+            tracing::debug!(?causes, ?pause, retry = prior_attempts + 1, "retrying");
             self.retries.inc();
             opener.avoid(access.endpoint());
             drop((attempt, permit));

@@ -10,7 +10,7 @@ use crate::routing::{OutboundRoute, PortRouteTable, RoutedRequest};
 use bytes::Bytes;
 use causeway_http::AppBody;
 use causeway_model::route::ExternalAuth;
-use causeway_model::{SpiffeId, WorkloadId};
+use causeway_model::{ReasonCode, SpiffeId, WorkloadId};
 use causeway_policy::route::{Deadline, MatchedRoute, SessionToken, session_hash};
 use causeway_runtime::clock::unix_now;
 use http::header::EXPECT;
@@ -48,25 +48,31 @@ pub(super) async fn route_request(
 ) -> Result<(Request<AppBody>, RoutedRequest), LocalResponse> {
     let arrived = Instant::now();
     let (mut parts, mut body) = request.into_parts();
-    let no_route =
-        || LocalResponse::new("no-route", &"no route rule of the service matches this request");
+    let no_route = || {
+        LocalResponse::new(
+            ReasonCode::NoRoute,
+            &"no route rule of the service matches this request",
+        )
+    };
     let matched = table.find(&mut parts)?.ok_or_else(no_route)?;
     access.rule = Some(matched.rule.id().to_string());
+    tracing::debug!(rule = %matched.rule.id(), "matched a route rule");
     access.http.iter_mut().for_each(|http| http.routed_service = Some(route.service.clone()));
     if let Some(headers) = matched.preflight(&parts) {
         return Err(LocalResponse::preflight(headers));
     }
     table.admit(&matched, context.client).map_err(LocalResponse::rate_limited)?;
     let deadline = Deadline::new(matched.rule.spec().timeouts, caller_timeout, arrived);
-    access.await_step(AwaitedStep::Local("fault-injected"));
+    access.await_step(AwaitedStep::Local(ReasonCode::FaultInjected));
     fault(&matched, &parts, &deadline).await?;
     if let Some(spec) = &matched.rule.spec().filters.external_auth {
-        access.await_step(AwaitedStep::Local("auth-unavailable"));
+        access.await_step(AwaitedStep::Local(ReasonCode::AuthUnavailable));
         let server = table.auth_server(&matched, route).ok_or_else(no_route)?;
         let left = deadline.remaining(Instant::now()).unwrap_or(Duration::MAX);
+        tracing::debug!(%server, "asking the authorization server");
         let check = Box::pin(timeout(left, context.authorize(spec, server, &mut parts, &mut body)));
         let text = "the request's timeout expired during the route's externalAuth";
-        check.await.map_err(|_| LocalResponse::new("request-timeout", &text))??;
+        check.await.map_err(|_| LocalResponse::new(ReasonCode::RequestTimeout, &text))??;
     }
     if let Some(redirect) = matched.redirect(&parts)? {
         return Err(LocalResponse::redirected(redirect));
@@ -90,6 +96,11 @@ pub(super) async fn route_request(
         routed.session = Some(token.map_or_else(rand::random, |token| token.endpoint));
     }
     access.service = Some((route.service.clone(), route.port.port));
+    tracing::debug!(
+        backend = %route, timeout = ?routed.deadline.remaining(arrived),
+        mirrors = routed.mirrors.len(),
+        "the rule chose a backend"
+    );
     Ok((Request::from_parts(parts, body), routed))
 }
 
@@ -122,7 +133,7 @@ impl RouteContext<'_> {
 async fn buffer(body: &mut AppBody, limit: usize) -> Result<Bytes, LocalResponse> {
     timeout(BUFFER_TIMEOUT, copy_body(body, limit)).await.map_err(|_| {
         let text = format!("the route's externalAuth needs the body within {BUFFER_TIMEOUT:?}");
-        LocalResponse::new("request-timeout", &text)
+        LocalResponse::new(ReasonCode::RequestTimeout, &text)
     })?
 }
 
@@ -130,11 +141,12 @@ async fn copy_body(body: &mut AppBody, limit: usize) -> Result<Bytes, LocalRespo
     let mut data = Vec::new();
     let mut trailers = None;
     while let Some(frame) = body.frame().await {
-        match frame.map_err(|error| LocalResponse::new("bad-request", &error))?.into_data() {
+        match frame.map_err(|error| LocalResponse::new(ReasonCode::BadRequest, &error))?.into_data()
+        {
             Ok(more) if data.len() + more.len() <= limit => data.extend_from_slice(&more),
             Ok(_) => {
                 let text = format!("the route's externalAuth takes bodies of up to {limit} bytes");
-                return Err(LocalResponse::new("body-too-large", &text));
+                return Err(LocalResponse::new(ReasonCode::BodyTooLarge, &text));
             }
             Err(frame) => trailers = frame.into_trailers().ok().map(Ok),
         }
@@ -153,11 +165,12 @@ async fn fault(
 ) -> Result<(), LocalResponse> {
     let fault = matched.injected_fault(&parts.headers, [rand::random(), rand::random()]);
     if let Some(delay) = fault.delay {
+        tracing::debug!(?delay, "injecting a delay");
         let left = deadline.remaining(Instant::now());
         sleep(left.map_or(delay, |left| left.min(delay))).await;
         if left.is_some_and(|left| left <= delay) {
             return Err(LocalResponse::new(
-                "request-timeout",
+                ReasonCode::RequestTimeout,
                 &"the route's faultInjection delayed the request beyond its timeout",
             ));
         }

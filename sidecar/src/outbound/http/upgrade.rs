@@ -6,7 +6,8 @@ use crate::access_log::AccessLogEntry;
 use crate::relay::relay_tunnel;
 use bytes::Bytes;
 use causeway_http::PendingUpgrade;
-use causeway_wire::CloseCode;
+use causeway_model::ReasonCode;
+use causeway_runtime::InSpan;
 use http::Response;
 use tokio_util::sync::CancellationToken;
 
@@ -25,23 +26,24 @@ pub(super) fn tunnel(
     *response.headers_mut() = head.headers;
     access.record_response(head.status, response.headers());
     access.count_while_open();
-    tokio::spawn(async move {
+    let span = access.log_span();
+    let relay = async move {
+        tracing::debug!("relaying a tunnel");
         let relayed = async {
             let RequestRemainder::Writer(mut writer) = rest else { return None };
             let tunnel = upgrade?.wait().await?;
-            Some(
-                relay_tunnel(tunnel, &mut writer, body, &access.meter, &lease.peer().readers).await,
-            )
+            Some(relay_tunnel(tunnel, &mut writer, body, &access.meter, lease.peer()).await)
         };
         let relayed = tokio::select! {
             relayed = relayed => relayed, () = force_close.cancelled() => None
         };
         match relayed {
-            Some(Ok(())) => access.set_reason(CloseCode::Done.reason()),
+            Some(Ok(())) => access.set_reason(ReasonCode::Done),
             Some(Err(error)) => access.record_failure(error.reason(), &error),
             None => {}
         }
         drop((lease, guards));
-    });
+    };
+    tokio::spawn(relay.in_span(span));
     response
 }

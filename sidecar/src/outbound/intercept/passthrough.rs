@@ -7,6 +7,7 @@ use crate::outbound::{AcceptedConnection, OutboundAdmission};
 use crate::quic_stream::RelayEnd;
 use crate::relay::{RelaySide, relay_plain, reset_tcp};
 use crate::wake_filter::poll_when_woken;
+use causeway_model::ReasonCode;
 use socket2::{SockRef, TcpKeepalive};
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -75,7 +76,7 @@ impl OutsideConnection {
         let inspected = tokio::select! {
             inspected = Box::pin(call.inspect(tcp, &upstream)) => inspected.map(|()| None),
             () = access.meter.idle(idle) => Ok(Some(RelayEnd::Idle.reason())),
-            () = admission.force_close.cancelled() => Ok(Some("cut-short")),
+            () = admission.force_close.cancelled() => Ok(Some(ReasonCode::CutShort)),
         };
         // The lookups of a dry run must not delay the connection, so they delay its count.
         let mut dry_run =
@@ -109,7 +110,7 @@ impl OutsideConnection {
         };
         let ended = tokio::select! {
             result = relay_plain(tcp, &upstream, count) => result.map_err(|side| {
-                Some(("outside-reset", match side {
+                Some((ReasonCode::OutsideReset, match side {
                     RelaySide::One => "the application reset the connection",
                     RelaySide::Other => "the destination reset the connection",
                 }.to_owned()))
@@ -131,7 +132,7 @@ impl OutsideConnection {
             }
             call.describe(None, access);
         }
-        let Err(broken) = ended else { return access.set_reason("outside") };
+        let Err(broken) = ended else { return access.set_reason(ReasonCode::Outside) };
         if let Some((reason, detail)) = broken {
             access.record_failure(reason, &detail);
         }

@@ -16,10 +16,11 @@ use crate::udp::{
 };
 use bytes::BytesMut;
 use causeway_balance::EndpointFault;
+use causeway_model::ReasonCode;
 use causeway_transport::read_frame;
 use causeway_wire::data::{DataMessage, FlowStart, MAX_STREAM_HEADER, StreamHeader};
 use causeway_wire::datagram::{FLOW_PREFIX, FlowId};
-use causeway_wire::{CloseCode, CodecError, Message};
+use causeway_wire::{CodecError, Message};
 use std::convert::Infallible;
 use std::future::pending;
 use std::pin::pin;
@@ -88,6 +89,7 @@ impl OutboundFlow {
     /// Ends the flow, after dropping datagrams for `refusal_period`.
     async fn end(&self, refusal_period: Option<Duration>) {
         if let Some(time) = refusal_period {
+            tracing::debug!(lasts = ?time, "dropping the datagrams of the failed flow");
             self.state.store(REFUSING, Relaxed);
             self.outbox.clear();
             sleep(time).await;
@@ -115,6 +117,7 @@ pub(super) async fn run_flow(
     permit: OwnedSemaphorePermit,
 ) {
     let guard = FlowEndGuard(Arc::clone(&flow));
+    tracing::debug!(client = %key.from, addr = ?key.to, "started a UDP flow");
     let refusal_period = tokio::select! {
         () = outbound.admission.force_close.cancelled() => None,
         period = relay_flow(&outbound, &flow, &routes, key, &mut access) => period,
@@ -207,12 +210,14 @@ impl StreamOpener for FlowOpener<'_> {
         let flow = self.flow;
         let mut stream = RelayStream::new(halves);
         let peer = lease.peer();
-        let failed = |reason: &'static str, text: String| OpenAttemptError {
+        let failed = |reason: ReasonCode, text: String| OpenAttemptError {
             failure: OutboundError::Connection { endpoint: peer.to_string(), reason, text },
             retryable: true,
         };
-        let full = || failed(CloseCode::Overloaded.reason(), "all flow ids are in use".to_owned());
-        let slot = peer.flows.allocate(&flow.sink).ok_or_else(full)?;
+        let in_process = || failed(ReasonCode::PortUnknown, "an ingress serves no UDP".to_owned());
+        let sidecar = peer.sidecar().ok_or_else(in_process)?;
+        let full = || failed(ReasonCode::Overloaded, "all flow ids are in use".to_owned());
+        let slot = sidecar.flows.allocate(&flow.sink).ok_or_else(full)?;
         let first = flow_header(header, slot.id)
             .map_err(|error| failed(error.reason(), error.to_string()))?;
         flow.outbox.rewind();
@@ -235,7 +240,7 @@ impl StreamOpener for FlowOpener<'_> {
         // UDP tolerates duplicate payloads
         let retryable = true;
         check_reply(peer, reply, retryable)?;
-        flow.accept(FlowUplink::new(&peer.connection, slot.id));
+        flow.accept(FlowUplink::new(&sidecar.connection, slot.id));
         Ok(OpenedFlow { stream, writer, lease, slot })
     }
 }

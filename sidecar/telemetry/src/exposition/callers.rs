@@ -46,7 +46,10 @@ impl Collector for CallerCollector {
         let times = all().map(|(labels, entry)| (labels, &entry.connect_time));
         encode_histograms(encoder, ("connect_seconds", &help), &CONNECT_SECONDS, times)?;
         let ends = all().flat_map(|(labels, entry)| {
-            entry.outcomes.iter().map(move |(why, count)| ((labels, [("reason", *why)]), *count))
+            entry
+                .outcomes
+                .iter()
+                .map(move |(why, count)| ((labels, [("reason", why.as_str())]), *count))
         });
         encode_values(encoder, ("outcomes", &format!("{what} {by} and outcome.")), Counter, ends)
     }

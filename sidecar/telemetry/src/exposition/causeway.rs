@@ -2,15 +2,14 @@
 
 use super::labels::{PartyLabels, direction, missing, text_or};
 use super::{SeriesLabels, encode_histograms, encode_values};
-use crate::failure_reason::FailureReason;
 use crate::histogram::RESPONSE_SECONDS;
 use crate::pair_slots::LabeledPair;
 use crate::pairs::{OTHER, PairCounts, TrafficOutcome};
 use crate::tables::{ObservingWorkload, SharedTables};
 use crate::transfers::TransferTable;
 use crate::waiting;
-use causeway_model::Locality;
-use causeway_wire::telemetry::ObservedBy;
+use causeway_model::{Locality, ReasonCode};
+use causeway_wire::telemetry::{FailureReason, ObservedBy};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType::{Counter, Gauge};
@@ -90,7 +89,7 @@ fn labels(pair: &LabeledPair, local: &ObservingWorkload) -> SeriesLabels {
 
 fn failure_labels(failure: Option<FailureReason>) -> [(&'static str, String); 2] {
     let party = failure.map(|failure| match failure {
-        FailureReason::Mesh(OTHER) => OTHER,
+        FailureReason::Mesh(ReasonCode::Other) => OTHER,
         _ => failure.party().as_str(),
     });
     [("failure", text_or(failure, "")), ("party", text_or(party, ""))]

@@ -4,13 +4,12 @@
 
 use super::labels::{PartyLabels, missing, text_or};
 use super::{SeriesLabels, encode_histograms, encode_values};
-use crate::failure_reason::FailureReason;
 use crate::histogram::{ISTIO_BYTES, ISTIO_MILLISECONDS};
 use crate::pair_slots::LabeledPair;
 use crate::pairs::{IstioHistograms, OTHER, PairCounts, TrafficOutcome, UNKNOWN};
 use crate::tables::{ObservingWorkload, SharedTables};
-use causeway_model::ServiceName;
-use causeway_wire::telemetry::ObservedBy;
+use causeway_model::{ReasonCode, ServiceName};
+use causeway_wire::telemetry::{FailureReason, ObservedBy};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType::Counter;
@@ -79,22 +78,28 @@ fn known_or(value: &str, fallback: &str) -> String {
 fn response_flags(outcome: &TrafficOutcome) -> &'static str {
     let Some(FailureReason::Mesh(reason)) = outcome.failure else { return NO_FLAGS };
     match reason {
-        "no-endpoint" => "UH",
-        "no-route" | "service-unknown" | "port-unknown" => "NR",
-        "upstream-refused"
-        | "upstream-timeout"
-        | "upstream-unreachable"
-        | "connect-timeout"
-        | "no-gateway" => "UF",
-        "request-timeout" | "deadline-exceeded" => "UT",
-        "overloaded" | "circuit-open" | "max-requests" | "max-connections"
-        | "concurrency-limit" => "UO",
-        "rate-limited" => "RL",
-        "upstream-closed" | "stream-closed" | "timed-out" | "instance-gone" => "UC",
-        "stream-reset" | "tcp-reset" => "UR",
-        "cancelled" | "no-response" => "DC",
-        "upstream-invalid" => "UPE",
-        "bad-request" | "head-too-large" => "DPE",
+        ReasonCode::NoEndpoint => "UH",
+        ReasonCode::NoRoute | ReasonCode::ServiceUnknown | ReasonCode::PortUnknown => "NR",
+        ReasonCode::UpstreamRefused
+        | ReasonCode::UpstreamTimeout
+        | ReasonCode::UpstreamUnreachable
+        | ReasonCode::ConnectTimeout
+        | ReasonCode::NoGateway => "UF",
+        ReasonCode::RequestTimeout | ReasonCode::DeadlineExceeded => "UT",
+        ReasonCode::Overloaded
+        | ReasonCode::CircuitOpen
+        | ReasonCode::MaxRequests
+        | ReasonCode::MaxConnections
+        | ReasonCode::ConcurrencyLimit => "UO",
+        ReasonCode::RateLimited => "RL",
+        ReasonCode::UpstreamClosed
+        | ReasonCode::StreamClosed
+        | ReasonCode::TimedOut
+        | ReasonCode::InstanceGone => "UC",
+        ReasonCode::StreamReset | ReasonCode::TcpReset => "UR",
+        ReasonCode::Cancelled | ReasonCode::NoResponse => "DC",
+        ReasonCode::UpstreamInvalid => "UPE",
+        ReasonCode::BadRequest | ReasonCode::HeadTooLarge => "DPE",
         _ => NO_FLAGS,
     }
 }

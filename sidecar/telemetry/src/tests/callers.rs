@@ -3,6 +3,7 @@
 use super::*;
 use crate::callers::MAX_LABELED_CALLERS;
 use crate::pairs::{IDLE_PAIR_EXPIRY, MAX_LABELED_PAIRS};
+use causeway_model::ReasonCode;
 use prometheus_client::metrics::histogram::exponential_buckets;
 use std::sync::Arc;
 use std::time::Instant;
@@ -14,7 +15,7 @@ const LABELS: &str =
 fn a_caller_is_resolved_once_and_counted_with_its_outcomes() {
     let (sink, metrics) = sidecar(MetricsNaming::Causeway);
     let call = ExampleCall::new();
-    let reasons = ["done", "tcp-reset", "done"];
+    let reasons = [ReasonCode::Done, ReasonCode::TcpReset, ReasonCode::Done];
     let begun =
         reasons.map(|_| sink.begin(&call.connection().parties, Some(Duration::from_millis(2))));
     assert!(Arc::ptr_eq(&begun[0], &begun[1]));
@@ -53,7 +54,10 @@ fn a_mirror_counts_only_by_caller() {
     let (sink, metrics) = sidecar(MetricsNaming::Causeway);
     let call = ExampleCall::new();
     let traffic = sink.begin(&call.request().parties, None);
-    sink.record_mirror(&TrafficRecord { begun: Some((&traffic, "done")), ..call.request() });
+    sink.record_mirror(&TrafficRecord {
+        begun: Some((&traffic, ReasonCode::Done)),
+        ..call.request()
+    });
     assert_eq!(values(&metrics, "causeway_sidecar_service_request_outcomes_total", LABELS), [1.0]);
     assert!(values(&metrics, "causeway_traffic_requests_total", "").is_empty());
 }
@@ -84,7 +88,7 @@ fn totals_by_caller_outlast_the_limit_and_the_expiry_of_pairs() {
     for number in 0..=MAX_LABELED_PAIRS {
         let call = ExampleCall::to(&format!("s{number}.shop"));
         let traffic = sink.begin(&call.request().parties, None);
-        sink.record(&TrafficRecord { begun: Some((&traffic, "done")), ..call.request() });
+        sink.record(&TrafficRecord { begun: Some((&traffic, ReasonCode::Done)), ..call.request() });
     }
     let start = Instant::now();
     sink.take_report(start);
@@ -106,7 +110,7 @@ fn a_call_ends_in_the_totals_in_which_it_began() {
         TrafficParties { is_known_service: false, ..parties },
     ] {
         let traffic = sink.begin(&parties, None);
-        sink.record(&TrafficRecord { begun: Some((&traffic, "done")), ..call.request() });
+        sink.record(&TrafficRecord { begun: Some((&traffic, ReasonCode::Done)), ..call.request() });
     }
     let ends = |labels| values(&metrics, "causeway_sidecar_service_request_outcomes_total", labels);
     assert_eq!(ends(LABELS), [2.0]);

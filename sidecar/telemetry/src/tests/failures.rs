@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::{FailureReason, MissingResponse};
+use causeway_model::ReasonCode;
 
 #[track_caller]
 fn check(record: &TrafficRecord<'_>, expected: &str) {
@@ -30,29 +31,36 @@ fn the_application_fails_with_server_errors_only() {
 #[test]
 fn refusals_by_the_mesh_fail_whatever_their_status() {
     let call = ExampleCall::new();
-    for (reason, status) in [("denied", 403), ("rate-limited", 429), ("upstream-closed", 502)] {
+    for (reason, status) in [
+        (ReasonCode::Denied, 403),
+        (ReasonCode::RateLimited, 429),
+        (ReasonCode::UpstreamClosed, 502),
+    ] {
         let record = TrafficRecord { status: Some(status), ..call.request() };
-        check(&TrafficRecord { reason, ..record }, reason);
-        check(&TrafficRecord { peer_refusal: Some(reason), ..record }, reason);
+        check(&TrafficRecord { reason, ..record }, reason.as_str());
+        check(&TrafficRecord { peer_refusal: Some(reason), ..record }, reason.as_str());
     }
-    check(&TrafficRecord { reason: "redirected", status: Some(301), ..call.request() }, "");
-    check(&TrafficRecord { reason: "cors", ..call.request() }, "");
-    check(&TrafficRecord { peer_refusal: Some("made-up"), ..call.request() }, "");
-    check(&TrafficRecord { reason: "no-endpoint", ..call.connection() }, "no-endpoint");
+    check(
+        &TrafficRecord { reason: ReasonCode::Redirected, status: Some(301), ..call.request() },
+        "",
+    );
+    check(&TrafficRecord { reason: ReasonCode::Cors, ..call.request() }, "");
+    check(&TrafficRecord { peer_refusal: Some(ReasonCode::NoQuorum), ..call.request() }, "");
+    check(&TrafficRecord { reason: ReasonCode::NoEndpoint, ..call.connection() }, "no-endpoint");
 }
 
 #[test]
 fn a_caller_that_leaves_a_stream_is_not_a_failure() {
     let call = ExampleCall::new();
-    for reason in ["cut-short", "tcp-reset", "idle-timeout"] {
+    for reason in [ReasonCode::CutShort, ReasonCode::TcpReset, ReasonCode::IdleTimeout] {
         check(&TrafficRecord { reason, status: None, ..call.request() }, "");
     }
-    let reset = TrafficRecord { reason: "tcp-reset", ..call.request() };
+    let reset = TrafficRecord { reason: ReasonCode::TcpReset, ..call.request() };
     check(&TrafficRecord { status: Some(500), ..reset }, "http-500");
     check(&TrafficRecord { is_aborted_by_server: true, ..reset }, "tcp-reset");
-    for reason in ["stream-reset", "timed-out", "instance-gone"] {
+    for reason in [ReasonCode::StreamReset, ReasonCode::TimedOut, ReasonCode::InstanceGone] {
         let mut record = TrafficRecord { reason, ..call.request() };
-        check(&record, reason);
+        check(&record, reason.as_str());
         record.parties.side = ObservedBy::Server;
         check(&record, "");
     }
@@ -77,7 +85,7 @@ fn a_caller_is_responsible_if_it_gives_up_before_a_response_is_due() {
         sink.record(&TrafficRecord { response_time, ..call.request() });
         sink.record(&TrafficRecord { path: Some("/unrelated"), ..call.request() });
         let gave_up_after = Some(Duration::from_millis(waited_ms));
-        let failure = FailureReason::Mesh("no-response");
+        let failure = FailureReason::Mesh(ReasonCode::NoResponse);
         let missing = Some(MissingResponse { failure, gave_up_after, is_expected });
         let failure = sink.record(&TrafficRecord { missing, ..call.request() });
         let blamed = failure.map_or("", |failure| failure.party().as_str());
@@ -88,8 +96,8 @@ fn a_caller_is_responsible_if_it_gives_up_before_a_response_is_due() {
 #[test]
 fn the_loss_of_an_idle_connection_is_not_a_failure() {
     let call = ExampleCall::new();
-    let lost = TrafficRecord { reason: "going-away", ..call.connection() };
+    let lost = TrafficRecord { reason: ReasonCode::GoingAway, ..call.connection() };
     check(&lost, "going-away");
     check(&TrafficRecord { is_idle: true, ..lost }, "");
-    check(&TrafficRecord { is_idle: true, reason: "denied", ..lost }, "denied");
+    check(&TrafficRecord { is_idle: true, reason: ReasonCode::Denied, ..lost }, "denied");
 }

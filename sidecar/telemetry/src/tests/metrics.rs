@@ -6,6 +6,7 @@ use crate::pairs::{
     OutcomeCounts, PairCounts,
 };
 use crate::transfers::MAX_ZONES;
+use causeway_model::ReasonCode;
 use std::time::Instant;
 
 const REQUESTS: &str = "causeway_traffic_requests_total";
@@ -17,7 +18,8 @@ fn requests_are_counted_with_both_ends_and_their_outcome() {
     sink.record(&call.request());
     sink.record(&call.request());
     sink.record(&TrafficRecord { status: Some(500), attempts: 3, ..call.request() });
-    let mut hedge = TrafficRecord { reason: "outrun", bytes_to_client: 0, ..call.request() };
+    let mut hedge =
+        TrafficRecord { reason: ReasonCode::Outrun, bytes_to_client: 0, ..call.request() };
     hedge.parties.kind = TrafficKind::UnusedAttempt;
     sink.record(&hedge);
     let pair = "{direction=\"outbound\",protocol=\"http\",\
@@ -51,7 +53,11 @@ fn requests_are_counted_with_both_ends_and_their_outcome() {
 fn connections_and_their_bytes_are_counted_while_they_are_open() {
     let (sink, metrics) = sidecar(MetricsNaming::Istio);
     let call = ExampleCall::new();
-    sink.record(&TrafficRecord { reason: "no-endpoint", bytes_to_client: 0, ..call.connection() });
+    sink.record(&TrafficRecord {
+        reason: ReasonCode::NoEndpoint,
+        bytes_to_client: 0,
+        ..call.connection()
+    });
     let open = sink.open(&call.connection().parties);
     open.add_to_client(7);
     let check = |open_connections: f64| {
@@ -132,7 +138,7 @@ fn text_from_peers_cannot_forge_or_repeat_series() {
     assert_eq!(values(&metrics, REQUESTS, r#"destination_region="unknown""#), [2.0]);
     for number in 0..1000 {
         let call = ExampleCall::to(&format!("made-up-{number}.shop"));
-        let mut record = TrafficRecord { reason: "service-unknown", ..call.request() };
+        let mut record = TrafficRecord { reason: ReasonCode::ServiceUnknown, ..call.request() };
         record.parties.is_known_service = false;
         sink.record(&record);
     }

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::rows::{MAX_DETAILED_ROWS, MAX_UNKNOWN_ROWS};
+use causeway_model::ReasonCode;
 use causeway_wire::telemetry::{
     MAX_ROWS, MAX_TAP_EVENTS, MAX_TAPS, MAX_TEXT, SidecarProblem, TAP_LEASE, TapFilter, Taps,
     TrafficReport,
@@ -25,7 +26,11 @@ fn a_report_has_the_traffic_since_the_previous_one() {
     assert!(!is_ready(sink.has_traffic()));
     sink.record(&call.request());
     sink.record(&TrafficRecord { status: Some(500), attempts: 2, ..call.request() });
-    sink.record(&TrafficRecord { reason: "denied", detail: "by policy a", ..call.connection() });
+    sink.record(&TrafficRecord {
+        reason: ReasonCode::Denied,
+        detail: "by policy a",
+        ..call.connection()
+    });
     assert!(is_ready(sink.has_traffic()));
     let [row] = take(&sink).rows.try_into().unwrap();
     assert_eq!((&row.key.caller, row.key.endpoint), (&None, Some(WorkloadId(1))));
@@ -130,7 +135,8 @@ fn paths_can_be_kept_from_gateways() {
     let sink = TrafficSink::default();
     let call = ExampleCall::new();
     sink.set_report_paths(false);
-    let failed = TrafficRecord { reason: "denied", detail: "GET /cart", ..call.request() };
+    let failed =
+        TrafficRecord { reason: ReasonCode::Denied, detail: "GET /cart", ..call.request() };
     let tap = |filter| {
         sink.lease_taps(Taps { filters: vec![filter] }, Instant::now());
         sink.record(&failed);
@@ -150,11 +156,11 @@ fn a_problem_is_announced_when_it_starts_or_ends() {
     sink.set_status_source(|status| status.cpu_wait_percent = 40);
     let set = |texts: &[&str]| {
         let problem = |text: &&str| SidecarProblem {
-            reason: "dns-loop".to_owned(),
+            reason: ReasonCode::DnsLoop.into(),
             service: None,
             text: (*text).to_owned(),
         };
-        sink.set_problems("dns-loop", texts.iter().map(problem).collect());
+        sink.set_problems(ReasonCode::DnsLoop, texts.iter().map(problem).collect());
         is_ready(sink.problems_changed())
     };
     assert_eq!([set(&[]), set(&["1 query"]), set(&["2 queries"])], [false, true, false]);

@@ -24,6 +24,6 @@ fuzz_target!(|input: &[u8]| {
 fn check<T: FromStr<Err = TokenError> + Display + Debug + PartialEq>(text: &str) {
     match text.parse::<T>() {
         Ok(token) => assert_eq!(token.to_string().parse::<T>(), Ok(token)),
-        Err(error) => assert!(!error.to_string().is_empty() && !error.reason().is_empty()),
+        Err(error) => assert!(!error.to_string().is_empty() && !error.reason().as_str().is_empty()),
     }
 }

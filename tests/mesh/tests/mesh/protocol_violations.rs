@@ -158,13 +158,13 @@ fn streams_are_authorized_per_service_not_per_connection() {
         // A connection without a hello times out.
         let silent = member.connect(&offer, &member.control.svid()).await;
         let end = timeout(SOON, silent.closed()).await.expect("it is closed");
-        assert_eq!(close_reason(&end), "hello-timeout", "{end:?}");
+        assert_eq!(close_reason(&end).as_str(), "hello-timeout", "{end:?}");
 
         // A gateway identity cannot open streams.
         let posing = member.connect(&offer, &gateway.svid).await;
         let end = timeout(SOON, posing.closed()).await.expect("it is closed");
         assert!(
-            ["wrong-role", "not-a-workload", "tls-failed"].contains(&close_reason(&end)),
+            ["wrong-role", "not-a-workload", "tls-failed"].contains(&close_reason(&end).as_str()),
             "{end:?}"
         );
         member.tasks.shutdown(SOON).await.unwrap();

@@ -54,7 +54,7 @@ fn a_wrong_role_is_refused_on_every_protocol() {
         for (protocol, who, stolen, expected) in cases {
             let protocol_name = String::from_utf8_lossy(protocol);
             let end = intruder.verdict(addr, &own, Some(&stolen.svid), protocol).await;
-            assert_eq!(close_reason(&end), expected, "{who} on {protocol_name}: {end:?}");
+            assert_eq!(close_reason(&end).as_str(), expected, "{who} on {protocol_name}: {end:?}");
             if expected == "wrong-role" {
                 let said = close_reason_text(&end);
                 let id = stolen.svid.current().id().to_string();
@@ -82,7 +82,7 @@ async fn call(connection: &Connection, method: RegistryMethod) -> Result<PeerMes
         .await
         .expect("an answer in time");
     match answer.unwrap().expect("an answer") {
-        PeerMessage::Refused(refusal) => Err(refusal.reason),
+        PeerMessage::Refused(refusal) => Err(refusal.reason.to_string()),
         other => Ok(other),
     }
 }

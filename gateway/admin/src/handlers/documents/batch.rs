@@ -3,7 +3,7 @@
 use crate::error::ApiError;
 use causeway_catalog::{ChangeAll, ChangeIf, CommandOutcome, MAX_CHANGES};
 use causeway_gateway_state::ClusterReplica;
-use causeway_model::Revision;
+use causeway_model::{ReasonCode, Revision};
 use causeway_store::ProposeError;
 
 /// Outcome of a batch of steps.
@@ -58,7 +58,10 @@ fn batch_outcome(outcome: CommandOutcome) -> BatchOutcome {
         },
         other => {
             let message = format!("unexpected registry response to a batch of changes: {other:?}");
-            BatchOutcome { completed: 0, error: Some(ApiError::from_reason("internal", message)) }
+            BatchOutcome {
+                completed: 0,
+                error: Some(ApiError::from_reason(ReasonCode::Internal, message)),
+            }
         }
     }
 }

@@ -113,6 +113,6 @@ fn partial_failure(
         error.problem.message,
         plans.len()
     );
-    let error = ApiError::new(error.status, &error.problem.reason, message);
+    let error = ApiError::new(error.status, error.problem.reason.clone(), message);
     Box::new(PartialApply { error, states, done: parts })
 }

@@ -14,9 +14,9 @@ use causeway_catalog::{
     Catalog, CatalogLimit, CommandBody, ExportRecord, FederationMember, MergeRule, RefuseMember,
     Roster, SetFederationMerge, ShareExports,
 };
-use causeway_documents::{CONSENT_REQUIRED, FederationEntry, target_clusters};
+use causeway_documents::{FederationEntry, target_clusters};
 use causeway_gateway_state::GatewayState;
-use causeway_model::{ClusterLabels, ClusterName};
+use causeway_model::{ClusterLabels, ClusterName, ReasonCode};
 use causeway_wire::join_token::FederationToken;
 use data_encoding::HEXLOWER;
 
@@ -127,7 +127,7 @@ pub(crate) async fn enter(
         let catalog = state.replica.registry.current().await?;
         if *previewed != digest(&catalog) {
             let message = "the exports have changed since the preview: review them again";
-            return Err(ApiError::from_reason(CONSENT_REQUIRED, message));
+            return Err(ApiError::from_reason(ReasonCode::ConsentRequired, message));
         }
     }
     Box::pin(execute(&state, &actor, &entry)).await?;
@@ -143,7 +143,7 @@ pub(crate) async fn execute(
     let catalog = state.replica.registry.current().await?;
     catalog.require_no_federation()?;
     if let Some(message) = entry.missing_consent(&catalog) {
-        return Err(ApiError::from_reason(CONSENT_REQUIRED, message));
+        return Err(ApiError::from_reason(ReasonCode::ConsentRequired, message));
     }
     let FederationEntry { name, token, labels, refused, merge, consent } = entry.clone();
     let mut choices: Vec<CommandBody> = Vec::new();

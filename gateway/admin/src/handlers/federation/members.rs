@@ -11,7 +11,7 @@ use axum::extract::State;
 use causeway_api::{CreatedToken, FederationInfo, MemberInviteRequest, MemberUpdateRequest};
 use causeway_catalog::{AdmissionTerms, Catalog, FederationMember, RosterChange};
 use causeway_gateway_state::GatewayState;
-use causeway_model::{ClusterLabels, ClusterName};
+use causeway_model::{ClusterLabels, ClusterName, ReasonCode};
 use causeway_runtime::suggest::{closest_name, did_you_mean};
 use std::time::Duration;
 
@@ -105,6 +105,6 @@ pub(super) fn require_member<'a>(
             roster.name(),
             did_you_mean(closest_member(roster, cluster.as_str()))
         );
-        ApiError::from_reason("member-unknown", message)
+        ApiError::from_reason(ReasonCode::MemberUnknown, message)
     })
 }

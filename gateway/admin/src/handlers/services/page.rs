@@ -10,7 +10,7 @@ use causeway_api::{
     OfferHealth, ServiceInfo, ServiceOrder, ServicePage, ServiceQuery, ServiceSortKey,
 };
 use causeway_gateway_state::GatewayState;
-use causeway_model::ServiceName;
+use causeway_model::{ReasonCode, ServiceName};
 use std::collections::BTreeMap;
 use std::time::Instant;
 
@@ -188,7 +188,7 @@ fn too_many_to_sort() -> ApiError {
         "sort: more than {MAX_SORTED} services match, which is too many to sort: filter by \
          namespace, name, cluster or region, or omit sort, since ordering by name has no limit"
     );
-    ApiError::new(StatusCode::BAD_REQUEST, "too-many-services", message)
+    ApiError::new(StatusCode::BAD_REQUEST, ReasonCode::TooManyServices, message)
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
 use super::*;
+use causeway_api::{CheckState, LinkState};
 use causeway_gateway_state::link_health::LinkDialFault;
 use causeway_model::NodeId;
 use causeway_transport::{TlsRefusal, TlsRefusalCause};
@@ -47,7 +48,7 @@ fn check_with_pairs(
     let mut observed = LinkObservation {
         cluster: &cluster,
         is_federated: false,
-        state: "up",
+        state: LinkState::Up,
         stale_for: None,
         policy: StalePolicy::ServeLast,
         services: 3,
@@ -71,28 +72,33 @@ fn check_with_pairs(
 
 #[test]
 fn the_result_depends_on_state_paths_and_sessions() {
-    let state = |alive, state: &'static str, sessions| {
-        check_link(alive, |observed| (observed.state, observed.sessions) = (state, sessions)).state
+    let state = |alive, state: LinkState, sessions| {
+        check_link(alive, |observed| (observed.state, observed.sessions) = (state, sessions))
+            .state
+            .to_string()
     };
-    assert_eq!(state([2, 2], "up", 2), "ok");
-    assert_eq!(state([2, 1], "up", 2), "warning");
-    assert_eq!(state([2, 0], "up", 1), "warning");
-    assert_eq!(state([2, 2], "up", 0), "warning");
-    assert_eq!(state([2, 2], "stale", 1), "warning");
-    assert_eq!(state([0, 0], "up", 0), "failed");
-    assert_eq!(state([0, 0], "down", 0), "failed");
+    assert_eq!(state([2, 2], LinkState::Up, 2), "ok");
+    assert_eq!(state([2, 1], LinkState::Up, 2), "warning");
+    assert_eq!(state([2, 0], LinkState::Up, 1), "warning");
+    assert_eq!(state([2, 2], LinkState::Up, 0), "warning");
+    assert_eq!(state([2, 2], LinkState::Stale, 1), "warning");
+    assert_eq!(state([0, 0], LinkState::Up, 0), "failed");
+    assert_eq!(state([0, 0], LinkState::Down, 0), "failed");
     let half = check_link([0, 0], |_| {});
-    assert!(half.state == "failed" && half.cause.unwrap().contains("or one direction is lost"));
+    assert!(
+        half.state == CheckState::Failed
+            && half.cause.unwrap().contains("or one direction is lost")
+    );
 }
 
 #[test]
 fn a_stale_link_reports_the_effect_on_its_services() {
     let seen = |seconds, policy| {
         let check = check_link([2, 2], |seen| {
-            (seen.state, seen.sessions) = ("stale", 0);
+            (seen.state, seen.sessions) = (LinkState::Stale, 0);
             (seen.stale_for, seen.policy) = (Some(Duration::from_secs(seconds)), policy);
         });
-        assert_eq!(check.state, "warning");
+        assert_eq!(check.state, CheckState::Warning);
         check.seen
     };
     let starts = |seen: String, words: &str| assert!(seen.starts_with(words), "{seen}");
@@ -126,8 +132,14 @@ fn a_draining_peer_gateway_is_ok() {
         check_link([2, 2], |observed| observed.paths = paths)
     };
     let check = check_for(PathStatus { ports_draining: 2, ..path(2, 0) });
-    assert!(check.state == "ok" && check.seen.contains("reports that it is draining"), "{check:?}");
-    assert_eq!(check_for(PathStatus { ports_draining: 1, ..path(2, 0) }).state, "warning");
+    assert!(
+        check.state == CheckState::Ok && check.seen.contains("reports that it is draining"),
+        "{check:?}"
+    );
+    assert_eq!(
+        check_for(PathStatus { ports_draining: 1, ..path(2, 0) }).state,
+        CheckState::Warning
+    );
     assert!(check_for(path(2, 0)).cause.unwrap().contains("does not respond"));
 }
 
@@ -138,9 +150,10 @@ fn a_paused_link_reports_which_side_paused_it() {
         ((false, true), "paused by phx", "ask the operator of phx"),
         ((true, true), "paused here and by phx", "`causeway link resume phx` here, and"),
     ] {
-        let check =
-            check_link([2, 2], |observed| (observed.state, observed.paused) = ("paused", paused));
-        assert_eq!(check.state, "warning");
+        let check = check_link([2, 2], |observed| {
+            (observed.state, observed.paused) = (LinkState::Paused, paused)
+        });
+        assert_eq!(check.state, CheckState::Warning);
         assert!(check.cause.as_ref().unwrap().contains(cause), "{check:?}");
         assert!(check.fix.as_ref().unwrap().starts_with(fix), "{check:?}");
     }
@@ -150,15 +163,15 @@ fn a_paused_link_reports_which_side_paused_it() {
 fn a_transit_link_is_ok_while_it_is_up() {
     let via: &'static [String] = vec!["lhr".to_owned()].leak();
     let check = check_link([0, 0], |observed| observed.via = via);
-    assert_eq!(check.state, "ok");
+    assert_eq!(check.state, CheckState::Ok);
     assert!(
         check.seen.starts_with("up via lhr, none of its gateways responds directly, 2 control"),
         "{check:?}"
     );
     let check = check_link([0, 0], |observed| {
-        (observed.via, observed.state, observed.sessions) = (via, "down", 0)
+        (observed.via, observed.state, observed.sessions) = (via, LinkState::Down, 0)
     });
-    assert_eq!(check.state, "failed");
+    assert_eq!(check.state, CheckState::Failed);
 }
 
 #[test]
@@ -168,7 +181,7 @@ fn one_way_loss_names_its_direction() {
     let lost = PairConnectivity::OneWay { from: theirs, to: ours };
     let all = [lost];
     let check = check_with_pairs([0, 0], &all, |_| {});
-    assert_eq!(check.state, "failed");
+    assert_eq!(check.state, CheckState::Failed);
     assert!(
         check.cause.as_ref().unwrap().starts_with(
             "one-way loss: packets from gateway 0000000000000001 (phx) do not reach gateway \
@@ -182,35 +195,35 @@ fn one_way_loss_names_its_direction() {
     let some = [PairConnectivity::OneWay { from: ours, to: theirs }, PairConnectivity::Up];
     let check = check_with_pairs([2, 0], &some, |_| {});
     assert!(
-        check.state == "warning"
+        check.state == CheckState::Warning
             && check
                 .cause
                 .unwrap()
                 .contains("packets from gateway 0000000000000007 (here) do not reach")
     );
-    let reported = check_link([0, 0], |observed| observed.state = "one-way");
+    let reported = check_link([0, 0], |observed| observed.state = LinkState::OneWay);
     assert!(
-        reported.state == "failed"
+        reported.state == CheckState::Failed
             && reported.cause.unwrap().starts_with("one-way loss: other gateways")
     );
     let none = [PairConnectivity::Up, PairConnectivity::Silent];
-    assert_eq!(check_with_pairs([2, 2], &none, |_| {}).state, "ok");
+    assert_eq!(check_with_pairs([2, 2], &none, |_| {}).state, CheckState::Ok);
 }
 
 #[test]
 fn a_fault_is_a_warning_while_a_sibling_carries_the_link() {
     let check = check_link([0, 0], |observed| observed.sibling_reaches = true);
-    assert!(check.state == "warning" && check.fix.unwrap().contains("uplink"));
+    assert!(check.state == CheckState::Warning && check.fix.unwrap().contains("uplink"));
     let lost = [PairConnectivity::OneWay { from: gateway(2, 1), to: gateway(1, 7) }];
     let check = check_with_pairs([0, 0], &lost, |observed| observed.sibling_reaches = true);
-    assert!(check.state == "warning" && check.cause.unwrap().starts_with("one-way"));
+    assert!(check.state == CheckState::Warning && check.cause.unwrap().starts_with("one-way"));
 }
 
 #[test]
 fn heavy_loss_is_named_whatever_the_last_probes_did() {
     for alive in [[2, 2], [2, 1], [2, 0], [0, 0]] {
         let check = check_link(alive, |seen| seen.lossy = &[(NodeId(1), 25), (NodeId(2), 33)]);
-        assert!(check.state == "warning" && check.cause.unwrap().starts_with("33 % of"));
+        assert!(check.state == CheckState::Warning && check.cause.unwrap().starts_with("33 % of"));
     }
     let other = check_link([2, 0], |observed| observed.lossy = &[(NodeId(1), 25)]);
     assert!(other.cause.unwrap().contains("does not respond"));
@@ -218,11 +231,13 @@ fn heavy_loss_is_named_whatever_the_last_probes_did() {
 
 #[test]
 fn dropped_large_packets_fail_the_link_unless_tcp_takes_over() {
-    for (over_tcp, state, result) in [(true, "up", "warning"), (false, "down", "failed")] {
+    for (over_tcp, state, result) in
+        [(true, LinkState::Up, "warning"), (false, LinkState::Down, "failed")]
+    {
         let path = PathStatus { over_tcp, drops_large_packets: true, ..path(1, over_tcp.into()) };
         let paths: &'static [&PathStatus] = vec![&*Box::leak(Box::new(path))].leak();
         let check = check_link([0, 0], |seen| (seen.paths, seen.state) = (paths, state));
-        assert!(check.state == result && check.fix.unwrap().starts_with("raise the MTU"));
+        assert!(check.state.as_str() == result && check.fix.unwrap().starts_with("raise the MTU"));
     }
 }
 
@@ -238,7 +253,8 @@ fn the_last_dial_explains_a_link_only_while_it_is_broken() {
         (LinkDialFault::Unknown, "no response"),
     ] {
         let failure = Some(&*Box::leak(Box::new(LinkDialFailure::new(fault, error))));
-        let down = check_link([0, 0], |seen| (seen.state, seen.dial_failure) = ("down", failure));
+        let down =
+            check_link([0, 0], |seen| (seen.state, seen.dial_failure) = (LinkState::Down, failure));
         assert!(down.seen.ends_with(error) && down.cause.unwrap().contains(cause), "{fault:?}");
         // A peer behind NAT cannot be dialed.
         assert_eq!(check_link([2, 2], |seen| seen.dial_failure = failure).cause, None);

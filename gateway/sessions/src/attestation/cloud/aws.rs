@@ -3,6 +3,7 @@
 
 use super::CloudInstance;
 use causeway_identity::{CertificateDer, MAX_CLOCK_SKEW, is_signed_by};
+use causeway_model::ReasonCode;
 use causeway_wire::evidence::SignedEvidence;
 use serde::Deserialize;
 use time::OffsetDateTime;
@@ -26,16 +27,17 @@ pub(super) fn identify(
     max_age: Option<u64>,
     evidence: &str,
     now: u64,
-) -> Result<CloudInstance, (&'static str, String)> {
-    let bad =
-        |cause: String| ("bad-evidence", format!("invalid instance identity document: {cause}"));
+) -> Result<CloudInstance, (ReasonCode, String)> {
+    let bad = |cause: String| {
+        (ReasonCode::BadEvidence, format!("invalid instance identity document: {cause}"))
+    };
     let signed: SignedEvidence = evidence
         .parse()
         .map_err(|error: causeway_wire::evidence::SignedEvidenceError| bad(error.to_string()))?;
     if !is_signed_by(certificates, signed.text.as_bytes(), &signed.signature) {
         let cause = "the instance identity document was modified or is not signed by any of the \
             attestor's certificates; add the certificate of its region";
-        return Err(("bad-signature", cause.to_owned()));
+        return Err((ReasonCode::BadSignature, cause.to_owned()));
     }
     let document: AwsIdentityDocument =
         serde_json::from_str(&signed.text).map_err(|error| bad(error.to_string()))?;
@@ -48,7 +50,7 @@ pub(super) fn identify(
             "the instance's start time is {} seconds in the future; check this gateway's clock",
             started - now
         );
-        return Err(("not-yet-valid", cause));
+        return Err((ReasonCode::NotYetValid, cause));
     }
     let age = now.saturating_sub(started);
     if let Some(limit) = max_age.filter(|limit| age > limit.saturating_add(slack)) {
@@ -56,7 +58,7 @@ pub(super) fn identify(
             "the instance was started {age} seconds ago, but may only join within {limit} seconds \
              (maxAge); stop and start it, or join with a token"
         );
-        return Err(("expired", cause));
+        return Err((ReasonCode::Expired, cause));
     }
     let terms = vec![
         ("account", document.account_id),

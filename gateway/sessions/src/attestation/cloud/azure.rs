@@ -3,6 +3,7 @@
 
 use super::{CloudInstance, string_claim};
 use causeway_jwt::VerifiedJwt;
+use causeway_model::ReasonCode;
 use serde_json::Value;
 
 /// A parsed resource path: `/subscriptions/ID/resourcegroups/GROUP/providers/PROVIDER/TYPE/NAME`.
@@ -29,9 +30,9 @@ impl<'a> AzureResource<'a> {
 
 /// Identifies a token's virtual machine. `xms_mirid` names the managed identity, which is the
 /// machine itself if system-assigned. Otherwise `xms_az_rid` names the machine.
-pub(super) fn identify(token: &VerifiedJwt) -> Result<CloudInstance, (&'static str, String)> {
+pub(super) fn identify(token: &VerifiedJwt) -> Result<CloudInstance, (ReasonCode, String)> {
     let claims = Value::Object(token.claims.clone());
-    let none = |cause: &str| ("no-instance", format!("the token {cause}"));
+    let none = |cause: &str| (ReasonCode::NoInstance, format!("the token {cause}"));
     let claim =
         |name: &str| string_claim(&claims, &format!("/{name}")).and_then(AzureResource::parse);
     let identity = claim("xms_mirid")

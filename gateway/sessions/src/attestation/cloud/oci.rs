@@ -3,6 +3,7 @@
 
 use super::CloudInstance;
 use causeway_identity::{CertificateDer, verify_instance};
+use causeway_model::ReasonCode;
 use causeway_wire::evidence::SignedEvidence;
 use std::time::{Duration, SystemTime};
 
@@ -12,19 +13,19 @@ pub(super) fn identify(
     evidence: &str,
     challenge: &[u8],
     now: u64,
-) -> Result<CloudInstance, (&'static str, String)> {
-    let SignedEvidence { text, signature } = evidence
-        .parse()
-        .map_err(|error| ("bad-evidence", format!("invalid instance identity: {error}")))?;
+) -> Result<CloudInstance, (ReasonCode, String)> {
+    let SignedEvidence { text, signature } = evidence.parse().map_err(|error| {
+        (ReasonCode::BadEvidence, format!("invalid instance identity: {error}"))
+    })?;
     let now = SystemTime::UNIX_EPOCH + Duration::from_secs(now);
     let certificate =
         verify_instance(&text, roots, challenge, &signature, now).map_err(|error| {
             let fix = match error.reason() {
-                "other-issuer" => {
+                ReasonCode::OtherIssuer => {
                     "; if the instance is in your tenancy, add the roots of its region to \
                      certificateAuthority"
                 }
-                "expired" | "not-yet-valid" => {
+                ReasonCode::Expired | ReasonCode::NotYetValid => {
                     "; check the clocks of the instance and this gateway"
                 }
                 _ => "",
@@ -36,7 +37,7 @@ pub(super) fn identify(
         match (values.next(), values.next()) {
             (Some(value), None) => Ok(value.to_owned()),
             _ => Err((
-                "no-instance",
+                ReasonCode::NoInstance,
                 format!("the certificate must have exactly one organizational unit {name}..."),
             )),
         }
@@ -45,7 +46,7 @@ pub(super) fn identify(
     if kind != "instance" {
         let kind: String = kind.chars().take(64).collect();
         return Err((
-            "no-instance",
+            ReasonCode::NoInstance,
             format!("the certificate has type {kind:?} and is not an instance certificate"),
         ));
     }

@@ -44,7 +44,8 @@ fn evaluate(
     let method = attestors.first().map_or(Attest::OCI, |first| first.attestor.platform.name());
     let shown = InstanceEvidence { method, evidence, challenge: b"challenge", now: NOW };
     let judged = verify(&"iad".parse().unwrap(), attestors, shown, &[service.parse().unwrap()]);
-    let (instance, mut candidates) = judged.map_err(|refused| (refused.reason, refused.message))?;
+    let (instance, mut candidates) =
+        judged.map_err(|refused| (refused.reason.as_str(), refused.message))?;
     let first = candidates.remove(0).into_admission(&"iad.mesh".parse().unwrap(), &instance, &[]);
     Ok(format!("{} is {} by {}", instance.name, first.identity, first.attestor))
 }

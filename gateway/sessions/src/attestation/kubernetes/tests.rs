@@ -28,7 +28,7 @@ fn evaluate(
     let judged = verify(&"iad".parse().unwrap(), attestors, token, NOW);
     judged
         .map(|mut accounts| accounts.remove(0))
-        .map_err(|refused| (refused.reason(), refused.to_string()))
+        .map_err(|refused| (refused.reason().as_str(), refused.to_string()))
 }
 
 #[test]

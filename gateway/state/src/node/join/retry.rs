@@ -3,7 +3,7 @@
 //!
 //! The caller supplies the request itself.
 
-use causeway_model::{Backoff, HostPort};
+use causeway_model::{Backoff, HostPort, ReasonCode};
 use causeway_transport::tunnel::resolve_gateway;
 use causeway_wire::view::Refusal;
 use std::net::SocketAddr;
@@ -31,31 +31,35 @@ impl JoinAttemptError {
     /// Classifies a gateway's refusal.
     pub(super) fn from_refusal(refusal: &Refusal) -> Self {
         let cause = format!("{} ({})", refusal.message, refusal.reason);
-        if is_transient(&refusal.reason) { Self::Transient(cause) } else { Self::Refused(cause) }
+        if refusal.reason.known().is_some_and(is_transient) {
+            Self::Transient(cause)
+        } else {
+            Self::Refused(cause)
+        }
     }
 }
 
 /// Whether the same request may succeed later or at another gateway without operator action.
-fn is_transient(reason: &str) -> bool {
+fn is_transient(reason: ReasonCode) -> bool {
     matches!(
         reason,
         // The registry has no leader, is starting or stopping, or lost the leader's reply.
-        "no-quorum"
-            | "not-initialised"
-            | "not-ready"
-            | "timeout"
-            | "registry-failed"
-            | "unreachable"
-            | "stopped"
-            | "closed"
+        ReasonCode::NoQuorum
+            | ReasonCode::NotInitialised
+            | ReasonCode::NotReady
+            | ReasonCode::Timeout
+            | ReasonCode::RegistryFailed
+            | ReasonCode::Unreachable
+            | ReasonCode::Stopped
+            | ReasonCode::Closed
             // The gateway is busy, starting or stopping.
-            | "overloaded"
-            | "draining"
-            | "going-away"
-            | "unavailable"
-            | "internal"
+            | ReasonCode::Overloaded
+            | ReasonCode::Draining
+            | ReasonCode::GoingAway
+            | ReasonCode::Unavailable
+            | ReasonCode::Internal
             // The gateway has no seal key or no registry yet.
-            | "cannot-sign"
+            | ReasonCode::CannotSign
     )
 }
 
@@ -141,7 +145,7 @@ mod tests {
     fn refused(reason: &str) -> JoinAttemptError {
         JoinAttemptError::from_refusal(&Refusal {
             request: 0,
-            reason: reason.to_owned(),
+            reason: reason.into(),
             message: "no".to_owned(),
         })
     }

@@ -117,6 +117,9 @@ async fn undo(replica: &ClusterReplica, record: &EvacuationRecord, cause: UndoCa
     };
     tracing::warn!("undoing the evacuation of {undo}");
     if let Err(error) = replica.propose(&actor(replica), undo).await {
-        tracing::warn!(reason = error.reason(), "the evacuation is not undone yet: {error}");
+        tracing::warn!(
+            reason = error.reason().as_str(),
+            "the evacuation is not undone yet: {error}"
+        );
     }
 }

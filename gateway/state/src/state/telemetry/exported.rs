@@ -4,7 +4,7 @@ use crate::RequestError;
 use crate::state::telemetry::TelemetryState;
 use crate::state::{ClusterReplica, LiveWorkloads, explain_access, inbound_policy};
 use causeway_catalog::Catalog;
-use causeway_model::{ClusterFacts, Health, ServiceName};
+use causeway_model::{ClusterFacts, Health, ReasonCode, ServiceName};
 use causeway_policy::{AccessRequest, Caller, Claims, InboundDecision, Operation};
 use causeway_presence::WorkloadRow;
 use causeway_wire::telemetry::links::{
@@ -79,11 +79,11 @@ pub fn trace_linked_call(
 ) -> Result<CallTrace, RequestError> {
     if call.caller.trust_domain() != &asker.trust_domain {
         let message = format!("{} is not a workload of cluster {}", call.caller, asker.name);
-        return Err(RequestError::new("wrong-role", message));
+        return Err(RequestError::new(ReasonCode::WrongRole, message));
     }
     if !is_exported(&telemetry.replica.catalog(), &call.service, asker) {
         let message = format!("{} is not exported to cluster {}", call.service, asker.name);
-        return Err(RequestError::new("not-exported", message));
+        return Err(RequestError::new(ReasonCode::NotExported, message));
     }
     trace_call(telemetry, workloads, call)
 }
@@ -113,7 +113,7 @@ fn decide(
         return Ok(explain_access(&policy, &caller, &call.service, &Operation::Opaque { port }));
     };
     let (Ok(method), Ok(uri)) = (method.parse::<Method>(), path.parse::<Uri>()) else {
-        return Err(RequestError::new("invalid", "the method or path is not valid HTTP"));
+        return Err(RequestError::new(ReasonCode::Invalid, "the method or path is not valid HTTP"));
     };
     let headers = HeaderMap::new();
     let claims = Claims::new();
@@ -189,6 +189,7 @@ mod tests {
             trace_linked_call(&fixture.state.telemetry, &fixture.state.workloads, &asker, &call)
                 .unwrap_err()
                 .reason
+                .as_str()
         };
         assert_eq!(refusal(own.trust_domain.as_str()), "wrong-role");
         assert_eq!(refusal("other.mesh"), "not-exported");

@@ -109,12 +109,15 @@ async fn an_unoffered_name_is_refused_without_a_proposal() {
     // phx is linked but exports nothing.
     for unknown in ["pay.shop", "web.shop@phx", "web.shop@lhr", &format!("pay.shop@{own}")] {
         let refused = state.vips.vip(&name(unknown)).unwrap_err();
-        assert_eq!(refused.reason, "service-unknown", "{refused:?}");
+        assert_eq!(refused.reason.as_str(), "service-unknown", "{refused:?}");
     }
-    assert_eq!(state.vips.vip_name(Vip::new(77).unwrap()).unwrap_err().reason, "vip-unknown");
+    assert_eq!(
+        state.vips.vip_name(Vip::new(77).unwrap()).unwrap_err().reason.as_str(),
+        "vip-unknown"
+    );
     // Simulates a link removed after validation. The other names still get their VIPs.
     let answers = allocated(&gateway, &[name("web.shop@lhr"), name("web.shop")]).await;
-    assert_eq!(answers[0].clone().unwrap_err().reason, "link-unknown");
+    assert_eq!(answers[0].clone().unwrap_err().reason.as_str(), "link-unknown");
     assert!(answers[1].is_ok());
     gateway.stop().await;
 }
@@ -128,7 +131,10 @@ async fn without_a_registry_only_allocated_names_resolve() {
     gateway.state.replica.registry.shutdown().await.unwrap();
     assert_eq!(gateway.state.vips.vip(&name("web.shop")), Ok(Some(vip)));
     let refused = allocated(&gateway, &[name("pay.shop")]).await[0].clone().unwrap_err();
-    assert!(["no-quorum", "registry-failed", "timeout"].contains(&refused.reason), "{refused:?}");
+    assert!(
+        ["no-quorum", "registry-failed", "timeout"].contains(&refused.reason.as_str()),
+        "{refused:?}"
+    );
     gateway.stop().await;
 }
 
@@ -143,7 +149,7 @@ fn the_queue_is_bounded_and_drops_closed_sessions() {
     for n in 1..MAX_WAITING {
         desk.add(name(&format!("s{}.shop", n % 3)), waiter(&answer)).unwrap();
     }
-    assert_eq!(desk.add(name("a.b"), waiter(&answer)).unwrap_err().reason, "overloaded");
+    assert_eq!(desk.add(name("a.b"), waiter(&answer)).unwrap_err().reason.as_str(), "overloaded");
     drop(answers);
     assert_eq!(desk.take().into_keys().collect::<Vec<_>>(), [name("kept.shop")]);
     assert!(desk.take().is_empty() && desk.add(name("a.b"), waiter(&kept)).is_ok());

@@ -71,6 +71,8 @@ fn unusable_keys_of_a_published_set_are_skipped() {
         changed(&json!({ "d": "AAAA" })),
     ];
     assert!(published(&useless).unwrap().is_empty() && published(&[]).unwrap().is_empty());
+    let skipped = published(&useless).unwrap().skipped().to_vec();
+    assert!(skipped.len() == 3 && skipped[0].to_string().contains("\"new\""), "{skipped:?}");
     let mut all = useless.to_vec();
     all.extend([changed(&json!({})), Signer::p256("one").jwk]);
     let ann = Signer::p256("one");
@@ -82,8 +84,8 @@ fn unusable_keys_of_a_published_set_are_skipped() {
     };
     assert!(issuer.verify(&token(&ann, &claims()), NOW).is_ok(), "it may be either of one name");
     let long = vec![b' '; Jwks::MAX_PUBLISHED_LEN + 1];
-    assert_eq!(Jwks::parse_published(&long).unwrap_err().reason(), "key-set-too-long");
-    assert_eq!(Jwks::parse_published(b"<html>").unwrap_err().reason(), "bad-key-set");
+    assert_eq!(Jwks::parse_published(&long).unwrap_err().reason().as_str(), "key-set-too-long");
+    assert_eq!(Jwks::parse_published(b"<html>").unwrap_err().reason().as_str(), "bad-key-set");
 }
 
 #[test]
@@ -99,7 +101,7 @@ fn a_key_without_alg_accepts_any_compatible_algorithm() {
         assert!(issuer.verify(&token(&signer, &claims()), NOW).is_ok(), "{}", signer.alg);
         let other = sign(&signer, &json!({ "alg": "HS256", "kid": signer.jwk["kid"] }), &claims());
         assert_eq!(
-            issuer.verify(&other, NOW).unwrap_err().reason(),
+            issuer.verify(&other, NOW).unwrap_err().reason().as_str(),
             "other-algorithm",
             "{}",
             signer.alg
@@ -117,7 +119,7 @@ fn an_empty_key_set_refuses_every_token_as_unknown_key() {
     };
     let unnamed = sign(&ann, &json!({ "alg": "ES256" }), &claims());
     for token in [token(&ann, &claims()), unnamed] {
-        assert_eq!(nobody.verify(&token, NOW).unwrap_err().reason(), "unknown-key");
+        assert_eq!(nobody.verify(&token, NOW).unwrap_err().reason().as_str(), "unknown-key");
     }
 }
 
@@ -134,7 +136,7 @@ fn keys_for_encryption_are_left_out() {
 #[test]
 fn malformed_key_sets_are_refused() {
     for text in ["", "{}", "[]", r#"{"keys":{}}"#, r#"{"keys":[{}]}"#] {
-        assert_eq!(Jwks::parse(text).unwrap_err().reason(), "bad-key-set", "{text}");
+        assert_eq!(Jwks::parse(text).unwrap_err().reason().as_str(), "bad-key-set", "{text}");
     }
     assert_eq!(set(&[]).unwrap_err(), JwksError::Empty);
 }

@@ -116,7 +116,7 @@ fn malformed_tokens_are_refused() {
     let padded = format!("{good}=");
     for text in ["", "a", "a.b", "..", "Bearer a.b.c", encrypted, &padded, &critical] {
         let error = issuer.verify(text, NOW).unwrap_err();
-        assert_eq!(error.reason(), "no-token", "{text}: {error}");
+        assert_eq!(error.reason().as_str(), "no-token", "{text}: {error}");
     }
     let long = issuer.verify(&"a".repeat(MAX_TOKEN_LEN + 1), NOW).unwrap_err();
     assert_eq!(long, JwtError::TooLong { length: MAX_TOKEN_LEN + 1 });

@@ -88,7 +88,7 @@ fn build(chain: &[&Made], root: &Made) -> Result<ClusterCa, IdentityError> {
 
 fn cause(result: Result<ClusterCa, IdentityError>) -> String {
     let error = result.unwrap_err();
-    assert_eq!(error.reason(), "bad-ca-chain", "{error}");
+    assert_eq!(error.reason().as_str(), "bad-ca-chain", "{error}");
     error.to_string()
 }
 
@@ -101,7 +101,8 @@ fn svid(ca: &ClusterCa) -> Svid {
 fn verdict(bundle: crate::TrustBundle, chain: &[CertificateDer<'_>]) -> &'static str {
     let store = crate::BundleStore::new();
     store.set(bundle).unwrap();
-    verify_chain(&store, chain, CertUsage::Server, now()).map_or_else(|e| e.reason(), |_| "ok")
+    verify_chain(&store, chain, CertUsage::Server, now())
+        .map_or_else(|e| e.reason().as_str(), |_| "ok")
 }
 
 #[test]
@@ -148,7 +149,7 @@ fn an_intermediate_can_be_revoked_by_its_key() {
     assert_eq!(verdict(bundle.clone(), svid_of_lost.chain()), "revoked");
     assert_eq!(verdict(bundle.clone(), svid(&next_ca).chain()), "ok");
     store.set(bundle).unwrap();
-    assert_eq!(store.check_trust(&standing).unwrap_err().reason(), "revoked");
+    assert_eq!(store.check_trust(&standing).unwrap_err().reason().as_str(), "revoked");
 }
 
 #[test]
@@ -261,7 +262,7 @@ fn a_mismatched_chain_or_key_is_refused() {
         )
     };
     assert!(cause(with_key(&root)).contains("the private key belongs to the root"));
-    assert_eq!(with_key(&other).unwrap_err().reason(), "key-mismatch");
+    assert_eq!(with_key(&other).unwrap_err().reason().as_str(), "key-mismatch");
     let many = vec![signer.der.clone(); MAX_INTERMEDIATES + 1];
     let long = ClusterCa::from_chain(&domain(), many, signer.key(), root.der.clone(), now());
     assert!(cause(long).contains("the limit is 6"));
@@ -302,7 +303,7 @@ fn an_operator_ca_is_loaded_from_pem() {
     assert!(alone.chain.is_empty());
     let refused = |certificates: &str| {
         let error = OperatorCa::from_pem(certificates, &signer.key_pem()).unwrap_err();
-        assert_eq!(error.reason(), "bad-ca-chain");
+        assert_eq!(error.reason().as_str(), "bad-ca-chain");
         error.to_string()
     };
     assert!(refused("").contains("no BEGIN CERTIFICATE block"));
@@ -311,14 +312,14 @@ fn an_operator_ca_is_loaded_from_pem() {
     let mixed = format!("\u{feff}{other}{two}{one}{file}").replace('\n', "\r\n  ");
     let read = OperatorCa::from_pem(&mixed, &mixed).unwrap();
     assert_eq!((read.chain, read.root), (vec![signer.der.clone()], root.der.clone()));
-    assert_eq!(OperatorCa::from_pem(&two, &file).unwrap_err().reason(), "key-mismatch");
+    assert_eq!(OperatorCa::from_pem(&two, &file).unwrap_err().reason().as_str(), "key-mismatch");
     assert!(refused(&one[..one.len() / 2]).contains("END CERTIFICATE"));
     assert!(
         refused(&"x".repeat(2 * (MAX_INTERMEDIATES + 1) * MAX_CERTIFICATE_LEN + 1))
             .contains("the limit is")
     );
     let error = OperatorCa::from_pem(&file, &two).unwrap_err();
-    assert_eq!(error.reason(), "bad-ca-key");
+    assert_eq!(error.reason().as_str(), "bad-ca-key");
 }
 
 /// Every chain of up to two intermediates that name this trust domain, another one or none.

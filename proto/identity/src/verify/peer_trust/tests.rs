@@ -33,11 +33,12 @@ fn revoking(ca: &ClusterCa, subject: RevokedSubject, issued_before: u64) -> Trus
 
 fn verdict(store: &BundleStore, chain: &[CertificateDer<'_>]) -> &'static str {
     let now = issued_at(chain).unwrap() + Duration::from_secs(60);
-    verify_chain(store, chain, CertUsage::Client, now).map_or_else(|e| e.reason(), |_| "ok")
+    verify_chain(store, chain, CertUsage::Client, now)
+        .map_or_else(|e| e.reason().as_str(), |_| "ok")
 }
 
 fn reason<T>(result: Result<T, VerifyError>) -> &'static str {
-    result.map_or_else(|e| e.reason(), |_| "ok")
+    result.map_or_else(|e| e.reason().as_str(), |_| "ok")
 }
 
 #[test]

@@ -72,5 +72,8 @@ fn an_export_follows_labels_and_cannot_be_withdrawn_from_a_selected_cluster() {
     assert_eq!(reached(&r), "c2");
     decide(&mut r, id(3), RosterChange::Relabel(parsed("env=prod")));
     assert_eq!(reached(&r), "c2 c3");
-    assert_eq!(r.refuse(export(WEB, 1, selected("env", &["iad"]))).reason(), "export-to-self");
+    assert_eq!(
+        r.refuse(export(WEB, 1, selected("env", &["iad"]))).reason().as_str(),
+        "export-to-self"
+    );
 }

@@ -1,5 +1,6 @@
 //! Errors of virtual address lookups.
 
+use causeway_model::{MaybeKnown, ReasonCode};
 use causeway_wire::view::Refusal;
 
 /// Why a virtual address lookup failed.
@@ -10,7 +11,7 @@ pub enum VipQueryError {
     #[error("{message}")]
     Unknown {
         /// The gateway's stable reason code: `service-unknown`, `link-unknown` or `vip-unknown`.
-        reason: String,
+        reason: MaybeKnown<ReasonCode>,
         /// The gateway's message for the operator.
         message: String,
     },
@@ -18,7 +19,7 @@ pub enum VipQueryError {
     #[error("no virtual address ({reason}): {message}")]
     Refused {
         /// The stable reason code.
-        reason: String,
+        reason: MaybeKnown<ReasonCode>,
         /// The message for the operator.
         message: String,
     },
@@ -40,7 +41,7 @@ impl VipQueryError {
     /// The stable reason code for logs, metrics and responses. A refusal keeps the gateway's code.
     pub fn reason(&self) -> &str {
         match self {
-            Self::Unknown { reason, .. } | Self::Refused { reason, .. } => reason,
+            Self::Unknown { reason, .. } | Self::Refused { reason, .. } => reason.as_str(),
             Self::NoGateway => "no-gateway",
             Self::Timeout => "timeout",
         }
@@ -50,7 +51,7 @@ impl VipQueryError {
     pub(in crate::client) fn too_many() -> Self {
         let most = causeway_wire::control::MAX_PENDING_VIP_REQUESTS;
         let message = format!("{most} virtual address queries are pending: try again later");
-        Self::Refused { reason: "overloaded".to_owned(), message }
+        Self::Refused { reason: ReasonCode::Overloaded.into(), message }
     }
 }
 
@@ -66,8 +67,13 @@ impl From<Refusal> for VipQueryError {
 }
 
 /// Whether the refusal `reason` means that the requested item does not exist.
-pub(in crate::client) fn is_unknown_reason(reason: &str) -> bool {
-    matches!(reason, "service-unknown" | "link-unknown" | "vip-unknown" | "endpoint-unknown")
+pub(in crate::client) fn is_unknown_reason(reason: &MaybeKnown<ReasonCode>) -> bool {
+    reason.is_any_of(&[
+        ReasonCode::ServiceUnknown,
+        ReasonCode::LinkUnknown,
+        ReasonCode::VipUnknown,
+        ReasonCode::EndpointUnknown,
+    ])
 }
 
 #[cfg(test)]

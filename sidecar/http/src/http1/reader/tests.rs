@@ -40,8 +40,9 @@ fn request_framing_follows_the_headers() {
         ("x: y\r\n content-length: 5\r\n", Err("bad-request")),
     ] {
         let head = read(&format!("{GET}{fields}\r\n")).map(Option::unwrap);
-        let head =
-            head.map(|head| (head.framing, head.keep_alive)).map_err(Http1ParseError::reason);
+        let head = head
+            .map(|head| (head.framing, head.keep_alive))
+            .map_err(|error| error.reason().as_str());
         assert_eq!(head, expected, "{fields}");
     }
 }

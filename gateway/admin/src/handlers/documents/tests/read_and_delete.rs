@@ -55,7 +55,9 @@ async fn resources_are_paged_and_deleted() {
             path,
         )
         .await;
-        response.map(drop).map_err(|error| (error.status.as_u16(), error.problem.reason))
+        response
+            .map(drop)
+            .map_err(|error| (error.status.as_u16(), error.problem.reason.to_string()))
     };
     assert_eq!(delete("Service", "a.shop").await, Err((409, "service-exported".into())));
     assert_eq!(delete("Export", "a.shop").await, Ok(()));

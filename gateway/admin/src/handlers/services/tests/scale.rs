@@ -291,7 +291,7 @@ async fn a_filter_that_takes_few_gives_pages_that_end(gateway: &Fixture, all: &[
     )
     .await;
     let refused = refused.map(|page| page.matched).unwrap_err();
-    assert_eq!(refused.problem.reason, "too-many-services");
+    assert_eq!(refused.problem.reason.as_str(), "too-many-services");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
