@@ -217,9 +217,10 @@ fn read_text(path: &Path) -> Result<String, String> {
 mod tests {
     use super::*;
     use crate::fixture::Fixture;
+    use causeway_api::CheckState;
 
     fn states(dir: &Path) -> Vec<(String, String)> {
-        inspect(dir).into_iter().map(|check| (check.name, check.state)).collect()
+        inspect(dir).into_iter().map(|check| (check.name, check.state.to_string())).collect()
     }
 
     fn is(states: &[(String, String)], name: &str) -> String {
@@ -252,7 +253,7 @@ mod tests {
         };
         let own = node(dir).unwrap().node;
         let sound = registry(own);
-        assert_eq!(sound.state, "ok", "{sound:?}");
+        assert_eq!(sound.state, CheckState::Ok, "{sound:?}");
         let described = format!("gateway {own} of cluster iad: revision ");
         assert!(
             sound.seen.starts_with(&described) && sound.seen.contains("; voters "),
@@ -260,7 +261,10 @@ mod tests {
             sound.seen
         );
         let foreign = registry(NodeId(own.0 ^ 1));
-        assert!(foreign.state == "failed" && foreign.cause.unwrap().contains("belongs to node"));
+        assert!(
+            foreign.state == CheckState::Failed
+                && foreign.cause.unwrap().contains("belongs to node")
+        );
 
         let file = dir.join("registry").join("registry.redb");
         let whole = std::fs::read(&file).unwrap();
@@ -274,7 +278,7 @@ mod tests {
             std::fs::write(&file, damage).unwrap();
             let check = registry(own);
             assert!(
-                check.state == "failed" && check.cause.as_ref().unwrap().contains(words),
+                check.state == CheckState::Failed && check.cause.as_ref().unwrap().contains(words),
                 "{check:?}"
             );
             assert!(check.fix.as_ref().unwrap().contains("restore a backup"), "{check:?}");
@@ -283,7 +287,8 @@ mod tests {
         std::fs::remove_file(&file).unwrap();
         let gone = registry(own);
         assert!(
-            gone.state == "failed" && gone.cause.unwrap().ends_with("registry.redb is missing")
+            gone.state == CheckState::Failed
+                && gone.cause.unwrap().ends_with("registry.redb is missing")
         );
         assert!(!file.exists());
         for name in ["node.json", "identity.pem"] {

@@ -14,7 +14,7 @@ use crate::api::AdminClient;
 use crate::context::AdminContext;
 use crate::output::{self, TextTable};
 use anyhow::Result;
-use causeway_api::CheckResult;
+use causeway_api::{CheckResult, CheckState};
 use finding::CheckBuilder;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -55,7 +55,7 @@ impl Args {
             None => crate::output::with_progress("running the checks", || self.run_checks())?,
         };
         self.query.output.show(&checks, |checks| table(checks))?;
-        let failed = checks.iter().filter(|check| check.state == "failed").count();
+        let failed = checks.iter().filter(|check| check.state == CheckState::Failed).count();
         if failed == 0 {
             return Ok(ExitCode::SUCCESS);
         }

@@ -4,6 +4,7 @@ use super::query::QueryArgs;
 use crate::api::{AdminRequest, LiveClient};
 use crate::output::{self, Palette, Tone, duration, instant, labeled, printable, with_progress};
 use anyhow::Result;
+use causeway_api::Severity;
 use causeway_api::diagnosis::{CauseLocation, DiagnosedCause, Diagnosis};
 use causeway_api::text::{join_limited, pluralize};
 use causeway_model::WorkloadId;
@@ -49,7 +50,7 @@ impl Args {
 }
 
 fn is_critical(cause: &DiagnosedCause) -> bool {
-    cause.severity == "critical"
+    cause.severity == Severity::Critical
 }
 
 fn report(diagnosis: &Diagnosis, described: usize, palette: Palette) -> String {

@@ -8,7 +8,9 @@ use crate::output::{self, OutputFormat, TextTable, instant, optional, with_progr
 use crate::value_parsers::integer_in;
 use anyhow::{Context, Result, ensure};
 use causeway_api::text::{join_limited, pluralize};
-use causeway_api::{EvacuateRequest, EvacuationInfo, EvacuationPreview};
+use causeway_api::{
+    EvacuateRequest, EvacuationEffect, EvacuationInfo, EvacuationPreview, EvacuationState,
+};
 use std::time::{Duration, Instant};
 
 const PATH: &str = "/v1/evacuations";
@@ -104,12 +106,16 @@ impl EvacuateArgs {
         if !self.wait {
             return Ok(latest);
         }
-        let (ramping, end) = if self.undo { ("restoring", 0) } else { ("evacuating", 100) };
+        let (ramping, end) = if self.undo {
+            (EvacuationState::Restoring, 0)
+        } else {
+            (EvacuationState::Evacuating, 100)
+        };
         let patience = MAX_STALL + Duration::from_secs(latest.ramp_seconds.unwrap_or(0) / 10);
         let key =
             |info: &EvacuationInfo| (info.origin.clone(), info.cluster.clone(), info.zone.clone());
         let mut changed_at = Instant::now();
-        with_progress(ramping, || {
+        with_progress(ramping.as_str(), || {
             while latest.state == ramping && changed_at.elapsed() < patience {
                 std::thread::sleep(POLL_INTERVAL);
                 let mut all = api.get::<Vec<EvacuationInfo>>(PATH).into_iter().flatten();
@@ -133,7 +139,11 @@ fn place(cluster: &str, zone: Option<&String>) -> String {
 /// One line about an evacuation.
 pub(super) fn summary(info: &EvacuationInfo) -> String {
     let mut text = format!("{}: {}", place(&info.cluster, info.zone.as_ref()), info.state);
-    if matches!(info.state.as_str(), "evacuating" | "restoring" | "partial") {
+    if info.state.is_any_of(&[
+        EvacuationState::Evacuating,
+        EvacuationState::Restoring,
+        EvacuationState::Partial,
+    ]) {
         text += &format!(", {}% moved", info.percent);
     }
     if info.by.is_none() {
@@ -182,8 +192,11 @@ fn preview_table(preview: &EvacuationPreview) -> String {
         lines.push(format!("and {more} more, which -o json lists"));
     }
     lines.push(String::new());
-    let effects =
-        [("moves", "to move"), ("partly", "to move partly"), ("stays", "still served there")];
+    let effects = [
+        (EvacuationEffect::Moves, "to move"),
+        (EvacuationEffect::Partly, "to move partly"),
+        (EvacuationEffect::Stays, "still served there"),
+    ];
     for (effect, label) in effects {
         let services = preview.services.iter().filter(|service| service.effect == effect);
         let calls: f64 = services.clone().map(|service| service.calls_per_second).sum();

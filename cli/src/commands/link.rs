@@ -12,7 +12,10 @@ use crate::output::{self, TextTable, instant, list, relative, rtt, seconds, yes_
 use crate::value_parsers::Switch;
 use anyhow::{Context, Result};
 use causeway_api::text::pluralize;
-use causeway_api::{AcceptInviteRequest, CreatedToken, InviteRequest, LinkInfo, LinkPolicyRequest};
+use causeway_api::{
+    AcceptInviteRequest, CreatedToken, InviteRequest, LinkInfo, LinkPolicyRequest, LinkState,
+    PathTransport,
+};
 use causeway_model::{ClusterName, Label, StalePolicy};
 use causeway_runtime::ConfigDuration;
 use causeway_wire::join_token::{LinkToken, MAX_TOKEN, TokenError};
@@ -26,8 +29,6 @@ const ACCEPT_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) const LINK_UP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Poll interval while waiting for a new link.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The state of a working link.
-const STATE_UP: &str = "up";
 
 /// Subcommands of `causeway link`.
 #[derive(Debug, clap::Subcommand)]
@@ -152,7 +153,7 @@ impl LinkAcceptArgs {
             sent.with_context(|| format!("cannot link to {}", parsed.core.cluster))?;
         let link = wait_until_up(&api, created);
         self.query.output.show(&link, details)?;
-        output::note(&if link.state == STATE_UP {
+        output::note(&if link.state == LinkState::Up {
             format!(
                 "# linked to {}; export a service to it with `causeway export SERVICE`",
                 link.cluster
@@ -172,12 +173,15 @@ impl LinkAcceptArgs {
 fn wait_until_up(api: &AdminClient, mut link: LinkInfo) -> LinkInfo {
     let path = format!("/v1/links/{}", link.cluster);
     let deadline = Instant::now() + LINK_UP_TIMEOUT;
-    while link.state != STATE_UP && Instant::now() < deadline {
+    while link.state != LinkState::Up && Instant::now() < deadline {
         std::thread::sleep(POLL_INTERVAL);
         match api.get(&path) {
             Ok(now) => link = LinkInfo { warnings: link.warnings, ..now },
             // The link exists even if polling fails.
-            Err(_) => break,
+            Err(error) => {
+                output::warn(&format!("cannot check whether the link is up: {error:#}"));
+                break;
+            }
         }
     }
     link
@@ -228,7 +232,7 @@ fn table(links: &[LinkInfo]) -> String {
 /// The link's state, with any transit clusters.
 fn state(link: &LinkInfo) -> String {
     if link.via.is_empty() {
-        link.state.clone()
+        link.state.to_string()
     } else {
         format!("{} via {}", link.state, link.via.join(", "))
     }
@@ -303,7 +307,8 @@ fn details(link: &LinkInfo) -> String {
     ]);
     for gateway in &link.gateways {
         let (answering, all) = gateway.ports;
-        let over_tcp = if gateway.transport.as_deref() == Some("tcp") { " (TCP)" } else { "" };
+        let over_tcp =
+            if gateway.transport == Some(PathTransport::Tcp.into()) { " (TCP)" } else { "" };
         let shared = if gateway.load_balanced { " (shared)" } else { "" };
         gateways.row([
             &gateway.node,

@@ -3,7 +3,7 @@
 use super::query::QueryArgs;
 use crate::output::{TextTable, list, relative, seconds, yes_no};
 use anyhow::Result;
-use causeway_api::{LinkSummary, PacketTotals, StatusResponse};
+use causeway_api::{LinkState, LinkSummary, PacketTotals, StatusResponse};
 use std::time::SystemTime;
 
 const AFTER_HELP: &str = "To diagnose problems, use `causeway check`.\n\nExamples:\n  causeway \
@@ -101,7 +101,7 @@ fn registry(status: &StatusResponse) -> String {
 
 /// Lists the links, but only counts the federation's that are up, which can be hundreds.
 fn links(all: &[LinkSummary]) -> String {
-    let named = all.iter().filter(|link| !link.federated || link.state != "up");
+    let named = all.iter().filter(|link| !link.federated || link.state != LinkState::Up);
     let mut parts: Vec<_> = named.map(link).collect();
     if parts.len() < all.len() {
         parts.push(format!("{} up in the federation", all.len() - parts.len()));

@@ -95,7 +95,7 @@ fn hops(hops: &[PathHop]) -> TextTable {
     for (number, hop) in (1_usize..).zip(hops) {
         let cells = [
             number.to_string(),
-            hop.kind.clone(),
+            hop.kind.to_string(),
             hop.name.clone(),
             hop.cluster.clone(),
             rtt(hop.rtt_us),

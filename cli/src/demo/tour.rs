@@ -16,6 +16,7 @@ use super::topology::{DemoGateway, DemoIngress, DemoSidecar};
 use super::wait::{self, UnmetCondition};
 use crate::output;
 use anyhow::{Context, Result, bail, ensure};
+use causeway_api::OfferOrigin;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
@@ -127,7 +128,7 @@ impl Tour<'_> {
         ensure!(offer.region == phx.region(), "the region is not {}", phx.region());
         let zones: Vec<_> = DemoSidecar::all_of(DemoApp::Payments).map(DemoSidecar::zone).collect();
         ensure!(offer.zones == zones, "the zones are not {}", zones.join(","));
-        ensure!(offer.origin == "imported", "the origin is not imported");
+        ensure!(offer.origin == OfferOrigin::Imported, "the origin is not imported");
         let endpoints = u32::from(DemoApp::Payments.endpoints());
         ensure!(
             (offer.healthy, offer.total) == (endpoints, endpoints),

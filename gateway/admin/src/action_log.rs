@@ -7,7 +7,8 @@
 use crate::extract::AuditActor;
 use causeway_api::AuditEntryInfo;
 use causeway_catalog::{
-    AuditEntry, Command, CommandRefusal, InviteId, MAX_ACTOR_LEN, MAX_AUDIT_ENTRIES, RevokeInvite,
+    AuditEntry, Command, CommandName, CommandRefusal, InviteId, MAX_ACTOR_LEN, MAX_AUDIT_ENTRIES,
+    RevokeInvite,
 };
 use causeway_gateway_state::{ClusterReplica, GatewayState};
 use causeway_runtime::clock::unix_now;
@@ -94,7 +95,10 @@ async fn store(replica: &ClusterReplica, action: &PendingAction) {
         Command { at: action.at, by: action.text.clone(), body: RevokeInvite { id }.into() };
     let mut is_stored = false;
     loop {
-        if let Ok(catalog) = replica.registry.current().await {
+        let current = replica.registry.current().await.inspect_err(|error| {
+            tracing::debug!(%error, "cannot write an audit entry yet");
+        });
+        if let Ok(catalog) = current {
             if is_stored || catalog.audit().any(|entry| entry.refused == refusal) {
                 return;
             }
@@ -109,7 +113,8 @@ async fn store(replica: &ClusterReplica, action: &PendingAction) {
 
 /// Returns the action that `entry` stores, if it stores one.
 pub(crate) fn stored_action(entry: &AuditEntry) -> Option<AuditEntryInfo> {
-    let text = (entry.command == "revoke-invite").then_some(&entry.by)?;
+    let text = (CommandName::from_text(&entry.command) == Some(CommandName::RevokeInvite))
+        .then_some(&entry.by)?;
     let mut parts = text.splitn(3, SEPARATOR).map(str::to_owned);
     Some(AuditEntryInfo {
         revision: entry.revision.0,

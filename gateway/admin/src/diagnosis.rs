@@ -15,16 +15,16 @@ mod symptoms;
 #[cfg(test)]
 mod tests;
 
-use crate::health_checks::findings::{CRITICAL, CheckFindings, describe};
+use crate::health_checks::findings::{CheckFindings, describe};
 use crate::health_checks::{self, Reason, gateway_names, lost_sidecars, scans};
 use crate::traffic::{self, ServiceTotals};
 use axum::extract::State;
 use axum::{Extension, Json};
-use causeway_api::CheckResult;
 use causeway_api::check::{ok, warning};
 use causeway_api::diagnosis::{DiagnosedCause, Diagnosis};
 use causeway_api::stats::EdgeStats;
 use causeway_api::text::pluralize;
+use causeway_api::{CheckResult, Severity};
 use causeway_catalog::{CommandBody, RemoveLink};
 use causeway_gateway_state::{ClusterPeers, ClusterReplica, GatewayState};
 use causeway_model::NodeId;
@@ -109,7 +109,10 @@ pub(crate) async fn diagnose(
         checks,
         causes,
         omitted: omitted.len(),
-        omitted_critical: omitted.iter().filter(|cause| cause.severity == CRITICAL).count(),
+        omitted_critical: omitted
+            .iter()
+            .filter(|cause| cause.severity == Severity::Critical)
+            .count(),
         gaps: [reported.gaps, found.gaps].concat(),
     };
     let ttl = (reported.took * DIAGNOSIS_TTL_FACTOR).clamp(DIAGNOSIS_TTL, MAX_DIAGNOSIS_TTL);

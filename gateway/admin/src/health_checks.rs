@@ -8,6 +8,7 @@ mod advertised_address;
 mod attestors;
 mod certificates;
 mod company_ca;
+mod defaults;
 mod dial_advice;
 mod disk;
 pub(crate) mod federation;
@@ -33,8 +34,8 @@ mod unknown_names;
 
 pub(crate) use reason::Reason;
 
-use causeway_api::CheckResult;
 use causeway_api::diagnosis::DiagnosedCause;
+use causeway_api::{CheckResult, CheckState, LocationKind};
 use causeway_catalog::{Catalog, DrainGateway, LinkRecord};
 use causeway_gateway_state::attestor_cache::AttestorCache;
 use causeway_gateway_state::{
@@ -59,6 +60,7 @@ pub(crate) async fn check_all(state: &GatewayState) -> Vec<CheckResult> {
         tokio::join!(state.replica.registry.current(), state.replica.node.find_occupant());
     let mut found = check_state(state, &current.map(drop));
     found.append(scans::check(state).await);
+    found.checks.extend(crate::traffic::compute(state, defaults::check).await);
     let own = state.replica.node.cluster();
     found.checks.extend(occupant.map(|occupant| advertised_address::check(own, &occupant)));
     found.checks
@@ -80,8 +82,8 @@ pub(crate) fn check_quickly(state: &GatewayState) -> CheckFindings {
 fn check_state(state: &GatewayState, current: &Result<(), ProposeError>) -> CheckFindings {
     let mut found = CheckFindings::default();
     let now = Instant::now();
-    let cluster = cluster_wide(&state.replica, "cluster");
-    let here = local(&state.replica, "gateway", state.replica.node.id());
+    let cluster = cluster_wide(&state.replica, LocationKind::Cluster);
+    let here = local(&state.replica, LocationKind::Gateway, state.replica.node.id());
     check_registry(state, current, now, &mut found);
     found.append(own_gateway::check(state));
     check_trust(&state.replica, &state.status, now, &mut found);
@@ -112,7 +114,7 @@ pub fn local_causes(state: &GatewayState) -> Vec<DiagnosedCause> {
     let mut causes = check_network(state, Instant::now()).causes;
     // A sibling that is silent here is not dead if the asking gateway hears it.
     causes.retain(|cause| {
-        cause.reason != Reason::DeadGateway.name()
+        Reason::from_name(&cause.reason) != Some(Reason::DeadGateway)
             || cause.location.cluster != state.replica.node.cluster().name.as_str()
     });
     causes.extend(own_gateway::check(state).causes);
@@ -151,12 +153,12 @@ fn check_registry(
     let lag = state.siblings.lag(now, status.applied);
     let voters =
         registry::VoterHealth { unresponsive: &unresponsive, eligible: able, recover: &recover };
-    let at = cluster_wide(&state.replica, "registry");
+    let at = cluster_wide(&state.replica, LocationKind::Registry);
     let check = registry::check(&status, current, &voters);
     if !registry::has_quorum(&status.voters, &unresponsive) {
         let lost_for = status.voters.iter().filter_map(|node| unresponsive.get(node)).min();
         set_age(found.add(Reason::LostQuorum, &at, check), lost_for.copied());
-    } else if check.state == "failed" {
+    } else if check.state == CheckState::Failed {
         found.add(Reason::RegistryUnavailable, &at, check);
     } else {
         found.add(Reason::RegistryLag, &at, check);
@@ -199,9 +201,9 @@ fn check_trust(
         since,
         unix_secs(wall_time),
     );
-    let at = cluster_wide(replica, "certificate");
+    let at = cluster_wide(replica, LocationKind::Certificate);
     found.add(Reason::StalledRotation, &at, rotation);
-    found.add(Reason::RevocationLimit, &at, trust::revocations(catalog.revoked().len()));
+    found.add(Reason::RevocationLimit, &at, trust::revocations(catalog.revoked().count()));
     if let Some(check) = company_ca::shared_root(&catalog) {
         found.add(Reason::SharedRoot, &at, check);
     }
@@ -217,7 +219,8 @@ fn check_trust(
         Some((Some(link.peer.name.as_str()), ends.max()?))
     });
     for (of, expires) in own.into_iter().chain(theirs) {
-        let at = of.map_or_else(|| at.clone(), |name| location("certificate", name, name));
+        let at =
+            of.map_or_else(|| at.clone(), |name| location(LocationKind::Certificate, name, name));
         let age = wall_time.duration_since(expires).ok();
         let reason = age.map_or(Reason::CertificateExpiring, |_| Reason::CertificateExpired);
         let check = match (of, &intermediate) {
@@ -251,7 +254,7 @@ fn check_clocks(state: &GatewayState, now: Instant, found: &mut CheckFindings) {
     if host::is_own_clock_wrong(&clocks) {
         found.add(
             Reason::WrongClock,
-            &local(&state.replica, "gateway", state.replica.node.id()),
+            &local(&state.replica, LocationKind::Gateway, state.replica.node.id()),
             check,
         );
         return;
@@ -260,7 +263,11 @@ fn check_clocks(state: &GatewayState, now: Instant, found: &mut CheckFindings) {
     for clock in clocks.iter().filter(|clock| clock.is_skewed()) {
         let cluster = clock.cluster.as_ref().unwrap_or(&state.replica.node.cluster().name);
         let check = host::clock(local_time, std::slice::from_ref(clock));
-        found.add_part(Reason::WrongClock, &location("gateway", clock.node, cluster), check);
+        found.add_part(
+            Reason::WrongClock,
+            &location(LocationKind::Gateway, clock.node, cluster),
+            check,
+        );
     }
 }
 
@@ -293,14 +300,21 @@ fn check_siblings(state: &GatewayState, now: Instant, found: &mut CheckFindings)
         };
         let (reason, check) = siblings::sibling(facts, path, &last_status, mode);
         let dead_for = state.siblings.read().dead_for(now, facts.node);
-        set_age(found.add(reason, &local(&state.replica, "gateway", facts.node), check), dead_for);
+        set_age(
+            found.add(reason, &local(&state.replica, LocationKind::Gateway, facts.node), check),
+            dead_for,
+        );
     }
     let local_time = unix_secs(SystemTime::now());
     // Without a quorum they can be neither undrained nor removed.
     for facts in gateways.iter().filter(|facts| has_quorum && catalog.is_draining(facts.node)) {
         let since = drained_at(&catalog, facts.node);
         if let Some(check) = siblings::drained(facts.node, since, local_time) {
-            found.add(Reason::DrainedGateway, &local(&state.replica, "gateway", facts.node), check);
+            found.add(
+                Reason::DrainedGateway,
+                &local(&state.replica, LocationKind::Gateway, facts.node),
+                check,
+            );
         }
     }
 }
@@ -368,7 +382,7 @@ fn check_services(state: &GatewayState, found: &mut CheckFindings) {
     found.gaps.extend(down.gap());
     for one in down.each() {
         let Some(service) = one.first() else { continue };
-        let at = local(&state.replica, "service", &service.name);
+        let at = local(&state.replica, LocationKind::Service, &service.name);
         found.add_part(Reason::NoEndpoints, &at, service_health::local(&one));
     }
 }
@@ -386,7 +400,11 @@ fn check_import_limits(replica: &ClusterReplica, links: &LinkTable, found: &mut 
     };
     for link in catalog.links() {
         if let Some(check) = check(link) {
-            found.add(Reason::ImportLimit, &local(replica, "link", &link.peer.name), check);
+            found.add(
+                Reason::ImportLimit,
+                &local(replica, LocationKind::Link, &link.peer.name),
+                check,
+            );
         }
     }
 }
@@ -413,7 +431,7 @@ fn check_lost_sidecars(
     found.checks.push(lost_sidecars::check(&lost));
     for mut sidecar in lost.into_iter().rev() {
         for service in std::mem::take(&mut sidecar.services) {
-            let at = local(replica, "service", &service.0);
+            let at = local(replica, LocationKind::Service, &service.0);
             sidecar.services = vec![service];
             let check = lost_sidecars::check(std::slice::from_ref(&sidecar));
             set_age(found.add_part(Reason::NoEndpoints, &at, check), Some(sidecar.ago));
@@ -434,12 +452,14 @@ fn check_releases(state: &GatewayState, now: Instant) -> CheckResult {
     }
     for link in catalog.links() {
         let release = state.links.with_peer(link.peer.id, |peer| peer.release.clone()).flatten();
-        peers.extend(release.map(|release| (format!("cluster {}", link.peer.name), release)));
+        peers.extend(
+            release.map(|release| (releases::Peer::Cluster(link.peer.name.clone()), release)),
+        );
     }
     for node in catalog.gateways().map(|facts| facts.node) {
         let release =
             state.siblings.read().get(now, node).map(|(status, _)| status.release.clone());
-        peers.extend(release.map(|release| (format!("gateway {node}"), release)));
+        peers.extend(release.map(|release| (releases::Peer::Gateway(node), release)));
     }
     drop(live);
     releases::check(&VersionInfo::current().release, &workloads, &peers)
@@ -490,10 +510,15 @@ mod tests {
             "root rotation",
             "lost sidecars",
         ] {
-            assert_eq!(found[name].state, "ok", "{:?}", found[name]);
+            assert_eq!(found[name].state, CheckState::Ok, "{:?}", found[name]);
         }
-        assert_eq!(found["registry voters"].state, "warning", "{:?}", found["registry voters"]);
-        assert!(found.values().all(|check| check.state == "ok" || check.fix.is_some()));
+        assert_eq!(
+            found["registry voters"].state,
+            CheckState::Warning,
+            "{:?}",
+            found["registry voters"]
+        );
+        assert!(found.values().all(|check| check.state == CheckState::Ok || check.fix.is_some()));
         gateway.stop().await;
     }
 

@@ -1,5 +1,7 @@
 //! Results of diagnostic checks, and their constructors.
 
+use crate::states::CheckState;
+use causeway_model::MaybeKnown;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -9,7 +11,7 @@ pub struct CheckResult {
     /// What was checked.
     pub name: String,
     /// `ok`, `warning` or `failed`.
-    pub state: String,
+    pub state: MaybeKnown<CheckState>,
     /// What was observed.
     pub seen: String,
     /// The likely cause, unless the state is `ok`.
@@ -20,7 +22,13 @@ pub struct CheckResult {
 
 /// A passed check.
 pub fn ok(name: impl Into<String>, seen: impl Into<String>) -> CheckResult {
-    CheckResult { name: name.into(), state: "ok".into(), seen: seen.into(), cause: None, fix: None }
+    CheckResult {
+        name: name.into(),
+        state: CheckState::Ok.into(),
+        seen: seen.into(),
+        cause: None,
+        fix: None,
+    }
 }
 
 /// A check that found degraded operation.
@@ -32,7 +40,7 @@ pub fn warning(
 ) -> CheckResult {
     CheckResult {
         name: name.into(),
-        state: "warning".into(),
+        state: CheckState::Warning.into(),
         seen: seen.into(),
         cause: Some(cause.into()),
         fix: Some(fix.into()),
@@ -46,7 +54,7 @@ pub fn failed(
     cause: impl Into<String>,
     fix: impl Into<String>,
 ) -> CheckResult {
-    CheckResult { state: "failed".into(), ..warning(name, seen, cause, fix) }
+    CheckResult { state: CheckState::Failed.into(), ..warning(name, seen, cause, fix) }
 }
 
 #[cfg(test)]
@@ -61,6 +69,6 @@ mod tests {
             (bad.state.as_str(), bad.cause.as_deref(), bad.fix.as_deref()),
             ("failed", Some("c"), Some("d"))
         );
-        assert_eq!(warning("a", "b", "c", "d").state, "warning");
+        assert_eq!(warning("a", "b", "c", "d").state, CheckState::Warning);
     }
 }

@@ -1,5 +1,7 @@
 //! Types for admin credentials.
 
+use crate::states::CredentialState;
+use causeway_model::MaybeKnown;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -40,7 +42,7 @@ pub struct CredentialInfo {
     /// Expiry, in Unix seconds; `None` if it never expires.
     pub expires_at: Option<u64>,
     /// `valid`, `expired` or `revoked`.
-    pub state: String,
+    pub state: MaybeKnown<CredentialState>,
     /// Who created it.
     pub created_by: Option<String>,
 }

@@ -1,5 +1,7 @@
 //! Types for the ranked causes of what is broken or slow.
 
+use crate::states::{LocationKind, Severity};
+use causeway_model::MaybeKnown;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -31,7 +33,7 @@ pub struct DiagnosedCause {
     /// A stable name, such as `dead-gateway` or `failing-service`.
     pub reason: String,
     /// `critical` if traffic or changes fail, or else `warning`.
-    pub severity: String,
+    pub severity: MaybeKnown<Severity>,
     /// Who is responsible: `client`, `application`, `policy`, `mesh` or `network`.
     #[serde(default)]
     pub party: String,
@@ -73,7 +75,7 @@ pub struct CauseSymptom {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct CauseLocation {
     /// `service`, `endpoint`, `sidecar`, `gateway`, `link`, `registry`, `certificate` or `cluster`.
-    pub kind: String,
+    pub kind: MaybeKnown<LocationKind>,
     /// Its name or ID. For a link, the linked cluster.
     pub name: String,
     /// The cluster that it is in.

@@ -1,6 +1,8 @@
 //! Types for moving traffic away from a zone or cluster.
 
 use crate::error::ApiWarning;
+use crate::states::{EvacuationEffect, EvacuationState};
+use causeway_model::MaybeKnown;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -57,7 +59,7 @@ pub struct EvacuationInfo {
     pub origin: String,
     /// `evacuating`, `evacuated` or `restoring`; afterwards `undone`, `expired` or `rolled-back`.
     /// One that a linked cluster started is `partial` or `evacuated`.
-    pub state: String,
+    pub state: MaybeKnown<EvacuationState>,
     /// The percentage of new calls that go elsewhere if they can.
     pub percent: u8,
     /// Who started it. This and the following fields are only set in its origin.
@@ -98,7 +100,7 @@ pub struct EvacuatedService {
     /// The service.
     pub service: String,
     /// `moves`, `stays`, or `partly` if only some of its calls move.
-    pub effect: String,
+    pub effect: MaybeKnown<EvacuationEffect>,
     /// Its endpoints in the zone or cluster.
     pub endpoints: u32,
     /// The healthy endpoints elsewhere that this cluster's callers can use.

@@ -1,6 +1,8 @@
 //! Types for the cluster's membership in a federation.
 
 use crate::error::ApiWarning;
+use crate::states::{MemberState, MembershipState};
+use causeway_model::MaybeKnown;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -118,7 +120,7 @@ pub struct FederationInfo {
     /// Its name. Null if the state is `none`.
     pub name: Option<String>,
     /// This cluster's membership: `none`, `member`, `left` or `removed`.
-    pub state: String,
+    pub state: MaybeKnown<MembershipState>,
     /// All members, ordered by name. Empty unless this cluster is one.
     pub members: Vec<FederationMemberInfo>,
     /// The clusters that this one refuses, which need not be members.
@@ -155,7 +157,7 @@ pub struct FederationMemberInfo {
     pub admitted_at: u64,
     /// The state of the link with it, or else `self`, `refused`, `refused-by-peer`, `key-changed`,
     /// `conflict` or `pending`.
-    pub state: String,
+    pub state: MaybeKnown<MemberState>,
     /// Whether the link is a pairwise one, which the federation never changes or removes.
     pub pairwise: bool,
     /// Transit clusters on the path to it.
@@ -167,7 +169,13 @@ pub struct FederationMemberInfo {
 impl FederationMemberInfo {
     /// Whether its link is not up, although no operator has refused or paused it.
     pub fn is_disconnected(&self) -> bool {
-        !matches!(&*self.state, "self" | "up" | "paused" | "refused" | "refused-by-peer")
+        !self.state.is_any_of(&[
+            MemberState::Own,
+            MemberState::Up,
+            MemberState::Paused,
+            MemberState::Refused,
+            MemberState::RefusedByPeer,
+        ])
     }
 }
 
@@ -177,7 +185,7 @@ pub struct FederationSummary {
     /// The federation's name.
     pub name: String,
     /// `member` or `removed`.
-    pub state: String,
+    pub state: MaybeKnown<MembershipState>,
     /// The number of members, including this cluster.
     pub members: usize,
     /// The number of other members whose link is up.
@@ -191,15 +199,15 @@ pub struct FederationSummary {
 impl FederationInfo {
     /// `None` if the cluster has never joined a federation, or has left it.
     pub fn summary(&self) -> Option<FederationSummary> {
-        if self.state == "left" {
+        if self.state == MembershipState::Left {
             return None;
         }
-        let own = self.members.iter().find(|member| member.state == "self");
+        let own = self.members.iter().find(|member| member.state == MemberState::Own);
         Some(FederationSummary {
             name: self.name.clone()?,
             state: self.state.clone(),
             members: self.members.len(),
-            connected: self.members.iter().filter(|member| member.state == "up").count(),
+            connected: self.members.iter().filter(|member| member.state == MemberState::Up).count(),
             admitter: own.is_some_and(|own| own.admitter),
             labels: own.map(|own| own.labels.clone()).unwrap_or_default(),
         })

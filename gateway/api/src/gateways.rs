@@ -1,5 +1,7 @@
 //! Types for listing, draining and advertising gateways.
 
+use crate::states::RegistryMembership;
+use causeway_model::MaybeKnown;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +15,7 @@ pub struct GatewayDetail {
     /// `gateway` or `forwarder`.
     pub role: String,
     /// Role in the registry: `leader`, `voter`, `learner` or `none`.
-    pub registry: String,
+    pub registry: MaybeKnown<RegistryMembership>,
     /// Its region.
     pub region: String,
     /// Its zone.

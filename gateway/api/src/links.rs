@@ -1,7 +1,8 @@
 //! Types for links to other clusters.
 
 use crate::error::ApiWarning;
-use causeway_model::StalePolicy;
+use crate::states::{LinkState, PathTransport};
+use causeway_model::{MaybeKnown, StalePolicy};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -39,7 +40,7 @@ pub struct LinkInfo {
     pub region: String,
     /// `up`, `stale`, `down`, `paused` or `one-way`. `one-way` means that some gateway pair works
     /// in one direction only and no pair works in both.
-    pub state: String,
+    pub state: MaybeKnown<LinkState>,
     /// How long the link has been stale, in seconds.
     pub stale_for: Option<u64>,
     /// When the link was established, in Unix seconds.
@@ -135,7 +136,7 @@ pub struct LinkGatewayInfo {
     /// Its address.
     pub addr: String,
     /// `udp`, or `tcp` while only the TCP fallback reaches it. Null while it does not respond.
-    pub transport: Option<String>,
+    pub transport: Option<MaybeKnown<PathTransport>>,
     /// Whether other gateways have the same address. A load balancer then decides which respond.
     #[serde(default)]
     pub load_balanced: bool,

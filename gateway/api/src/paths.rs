@@ -1,5 +1,7 @@
 //! Types for tracing the path of a call and for measuring a link.
 
+use crate::states::HopKind;
+use causeway_model::MaybeKnown;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -48,7 +50,7 @@ pub struct ClusterPath {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct PathHop {
     /// `client`, `gateway` or `server`.
-    pub kind: String,
+    pub kind: MaybeKnown<HopKind>,
     /// Its host, name or ID.
     pub name: String,
     /// Its cluster.

@@ -1,6 +1,8 @@
 //! Types for service queries, pages, details and watch events.
 
 use crate::error::ApiWarning;
+use crate::states::LinkState;
+use causeway_model::{MaybeKnown, TextEnum};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
@@ -68,6 +70,19 @@ pub enum OfferOrigin {
     Local,
     /// A linked cluster.
     Imported,
+}
+
+impl TextEnum for OfferOrigin {
+    fn as_str(self) -> &'static str {
+        match self {
+            Self::Local => "local",
+            Self::Imported => "imported",
+        }
+    }
+
+    fn from_text(text: &str) -> Option<Self> {
+        [Self::Local, Self::Imported].into_iter().find(|origin| origin.as_str() == text)
+    }
 }
 
 /// Sort order of services. Ties are ordered by name.
@@ -229,7 +244,7 @@ pub struct OfferInfo {
     /// Total number of endpoints.
     pub total: u32,
     /// `local` or `imported`.
-    pub origin: String,
+    pub origin: MaybeKnown<OfferOrigin>,
     /// Export targets of a local offer; `*` means every linked cluster.
     pub exported_to: Vec<String>,
     /// The SPIFFE IDs that may serve it.
@@ -301,7 +316,7 @@ pub struct OfferDetail {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ServiceLink {
     /// `up`, `stale` (unresponsive) or `down` (no peer gateway responds).
-    pub state: String,
+    pub state: MaybeKnown<LinkState>,
     /// How long the link has been stale, in seconds.
     pub stale_for: Option<u64>,
     /// When the link was established, in Unix seconds.

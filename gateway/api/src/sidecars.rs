@@ -1,5 +1,7 @@
 //! Types for the condition of sidecars, and for changing log filters.
 
+use crate::states::PathTransport;
+use causeway_model::MaybeKnown;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -23,7 +25,7 @@ pub struct SidecarInfo {
     /// The RTT to its gateway, in microseconds.
     pub gateway_rtt_us: Option<u32>,
     /// `udp` or `tcp`.
-    pub transport: String,
+    pub transport: MaybeKnown<PathTransport>,
     /// Its log filter.
     pub log_filter: String,
     /// Its busiest connections to other sidecars.

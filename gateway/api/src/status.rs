@@ -1,5 +1,7 @@
 //! Types for the status summary of a gateway.
 
+use crate::states::LinkState;
+use causeway_model::MaybeKnown;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -96,7 +98,7 @@ pub struct LinkSummary {
     /// The linked cluster.
     pub cluster: String,
     /// As in [`crate::LinkInfo::state`].
-    pub state: String,
+    pub state: MaybeKnown<LinkState>,
     /// How long the link has been stale, in seconds.
     pub stale_for: Option<u64>,
     /// Whether the federation made the link.

@@ -14,6 +14,7 @@ pub use join::{join, preview};
 
 use crate::LinkError;
 use crate::pairing::new_invitation;
+use causeway_api::LinkState;
 use causeway_catalog::{
     AdmissionTerms, Catalog, CommandRefusal, EnterFederation, FederationMember, FederationRecord,
     InviteMembers, RosterChange, StatementCause,
@@ -88,7 +89,8 @@ pub async fn leave(state: &GatewayState, by: &str) -> Result<bool, LinkError> {
     let FederationRecord { roster, own, .. } = catalog.require_federation()?;
     let statement = MemberSigner::of(&state.replica)?.sign(roster.draft_leave(*own, unix_now()))?;
     let is_connected = catalog.links().any(|link| {
-        link.member.is_some() && matches!(crate::link_state(state, link).0, "up" | "paused")
+        link.member.is_some()
+            && matches!(crate::link_state(state, link).0, LinkState::Up | LinkState::Paused)
     });
     record_own(&state.replica, by, StatementCause::Local, vec![statement]).await?;
     Ok(is_connected || roster.members().count() == 1)

@@ -3,6 +3,7 @@
 //! A link is `one-way` if packets between some pair of gateways arrive in only one direction and no
 //! pair works in both. This is more informative than `down`.
 
+use causeway_api::LinkState;
 use causeway_catalog::LinkRecord;
 use causeway_gateway_state::link_health::PairStats;
 use causeway_gateway_state::{GatewayState, LinkedCluster};
@@ -15,15 +16,14 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use std::fmt;
 use std::time::{Duration, Instant};
 
-/// The state of a link (`up`, `stale`, `down`, `one-way` or `paused`) and how long the peer has
-/// been unresponsive.
-pub fn link_state(state: &GatewayState, link: &LinkRecord) -> (&'static str, Option<Duration>) {
+/// The state of a link, and how long the peer has been unresponsive.
+pub fn link_state(state: &GatewayState, link: &LinkRecord) -> (LinkState, Option<Duration>) {
     if link.paused || link.peer_paused {
         let stale = state
             .links
             .with_peer(link.peer.id, |peer| peer.imports.stale_for(Instant::now()))
             .flatten();
-        return ("paused", stale);
+        return (LinkState::Paused, stale);
     }
     let cluster = link.peer.id;
     let reached = state.forwarder.reaches(cluster) == Some(true)
@@ -39,18 +39,18 @@ pub fn link_state(state: &GatewayState, link: &LinkRecord) -> (&'static str, Opt
     });
     let (sessions, stale, one_way) = known.unwrap_or_default();
     if one_way {
-        return ("one-way", stale);
+        return (LinkState::OneWay, stale);
     }
     (classify(sessions, stale, reached), stale)
 }
 
 /// `down` if packets have no path to the peer. Otherwise `up` if the peer is responsive and `stale`
 /// if not.
-fn classify(sessions: usize, stale_for: Option<Duration>, reached: bool) -> &'static str {
+fn classify(sessions: usize, stale_for: Option<Duration>, reached: bool) -> LinkState {
     match (sessions > 0, stale_for.is_some(), reached) {
-        (_, _, false) => "down",
-        (true, false, true) => "up",
-        _ => "stale",
+        (_, _, false) => LinkState::Down,
+        (true, false, true) => LinkState::Up,
+        _ => LinkState::Stale,
     }
 }
 
@@ -216,13 +216,17 @@ mod tests {
 
     #[test]
     fn a_link_is_up_only_while_the_peer_responds_and_packets_have_a_path() {
-        assert_eq!(classify(1, None, false), "down", "a connection alone carries no traffic");
-        assert_eq!(classify(2, None, true), "up");
-        assert_eq!(classify(1, Some(Duration::ZERO), true), "stale");
-        assert_eq!(classify(1, Some(Duration::ZERO), false), "down");
-        assert_eq!(classify(0, Some(Duration::ZERO), true), "stale");
-        assert_eq!(classify(0, None, true), "stale", "nothing was ever heard");
-        assert_eq!(classify(0, Some(Duration::ZERO), false), "down");
-        assert_eq!(classify(0, None, false), "down");
+        assert_eq!(
+            classify(1, None, false),
+            LinkState::Down,
+            "a connection alone carries no traffic"
+        );
+        assert_eq!(classify(2, None, true), LinkState::Up);
+        assert_eq!(classify(1, Some(Duration::ZERO), true), LinkState::Stale);
+        assert_eq!(classify(1, Some(Duration::ZERO), false), LinkState::Down);
+        assert_eq!(classify(0, Some(Duration::ZERO), true), LinkState::Stale);
+        assert_eq!(classify(0, None, true), LinkState::Stale, "nothing was ever heard");
+        assert_eq!(classify(0, Some(Duration::ZERO), false), LinkState::Down);
+        assert_eq!(classify(0, None, false), LinkState::Down);
     }
 }

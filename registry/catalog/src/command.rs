@@ -29,7 +29,8 @@ pub use service::{
     DeclarePorts, DefineService, Export, ExportTo, RemoveService, ShareExports, Unexport,
 };
 pub use token::{
-    CreateToken, OperatorRole, RevokeToken, ServiceDeclaration, TokenKind, TokenUser, UseToken,
+    CreateToken, OperatorRole, OperatorRoleError, RevokeToken, ServiceDeclaration, TokenKind,
+    TokenUser, UseToken,
 };
 pub use trust::{
     ActivateRoot, AllowLifetime, ConfirmRoots, DropRoot, Reinstate, Revoke, RotateSealKey,
@@ -57,6 +58,22 @@ pub struct Command {
 
 macro_rules! bodies {
     ($($(#[$doc:meta])* $variant:ident = $number:literal, $name:literal;)*) => {
+        causeway_model::text_enum! {
+            /// The name of a command in the audit log.
+            pub enum CommandName {
+                $($variant = $name,)*
+                // What some commands are listed as, depending on their content.
+                CreateCredential = "create-credential",
+                SetDefaults = "set-defaults",
+                AdmitMember = "admit-member",
+                LabelMember = "label-member",
+                PromoteMember = "promote-member",
+                DemoteMember = "demote-member",
+                RemoveMember = "remove-member",
+                LeaveFederation = "leave-federation",
+            }
+        }
+
         /// The operation of a command. Append new variants with a new number: both the order and
         /// the numbers are part of the log format.
         #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, derive_more::From)]
@@ -81,7 +98,7 @@ macro_rules! bodies {
 
             fn own_name(&self) -> &'static str {
                 match self {
-                    $(Self::$variant(_) => $name,)*
+                    $(Self::$variant(_) => CommandName::$variant.as_str(),)*
                 }
             }
         }
@@ -267,8 +284,9 @@ impl CommandBody {
         match self {
             Self::ChangeIf(c) => Self::from(c.change.clone()).own_name(),
             Self::CreateToken(CreateToken { kind: TokenKind::Operator { .. }, .. }) => {
-                "create-credential"
+                CommandName::CreateCredential.as_str()
             }
+            other if other.new_defaults().is_some() => CommandName::SetDefaults.as_str(),
             other => other.own_name(),
         }
     }
@@ -359,6 +377,9 @@ impl CommandBody {
 
     /// The command's subject in the audit log.
     pub fn subject(&self) -> String {
+        if let Some(defaults) = self.new_defaults() {
+            return defaults.to_string();
+        }
         match self {
             Self::InitCluster(c) => c.facts.name.to_string(),
             Self::AddGateway(c) => c.facts.node.to_string(),

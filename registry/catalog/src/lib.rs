@@ -17,6 +17,7 @@ mod apply;
 mod catalog;
 mod command;
 mod command_support;
+mod defaults;
 mod document_kinds;
 mod event;
 mod event_log;
@@ -24,6 +25,7 @@ mod export_scope;
 mod federation;
 mod id;
 mod limits;
+mod lineage;
 mod link_map;
 mod persistent_map;
 mod query;
@@ -42,13 +44,14 @@ pub use command::documents::*;
 pub use command::federation::*;
 pub use command::{
     ActivateRoot, AddGateway, AdmitWorkload, AdvanceEvacuation, AllocateVips, AllowLifetime,
-    ChangeAll, ChangeIf, Command, CommandBody, ConfirmRoots, CreateInvite, CreateToken,
-    DeclarePorts, DefineService, DrainGateway, DropKeys, DropRoot, ErrorBaseline, EstablishLink,
-    Evacuate, Export, ExportTo, InitCluster, LinkPrecondition, MergeRule, NameGateway,
-    OperatorRole, PauseLink, Precondition, Reinstate, RemoveGateway, RemoveLink, RemoveService,
-    ResourceChange, Revoke, RevokeInvite, RevokeToken, RotateKeys, RotateSealKey, ServiceBaseline,
-    ServiceDeclaration, SetLinkPolicy, ShareExports, StageRoot, TokenKind, TokenUser, UndoCause,
-    UndoEvacuation, Unexport, UpdateGateway, UpdateLinkPeer, UseToken,
+    ChangeAll, ChangeIf, Command, CommandBody, CommandName, ConfirmRoots, CreateInvite,
+    CreateToken, DeclarePorts, DefineService, DrainGateway, DropKeys, DropRoot, ErrorBaseline,
+    EstablishLink, Evacuate, Export, ExportTo, InitCluster, LinkPrecondition, MergeRule,
+    NameGateway, OperatorRole, OperatorRoleError, PauseLink, Precondition, Reinstate,
+    RemoveGateway, RemoveLink, RemoveService, ResourceChange, Revoke, RevokeInvite, RevokeToken,
+    RotateKeys, RotateSealKey, ServiceBaseline, ServiceDeclaration, SetLinkPolicy, ShareExports,
+    StageRoot, TokenKind, TokenUser, UndoCause, UndoEvacuation, Unexport, UpdateGateway,
+    UpdateLinkPeer, UseToken,
 };
 pub use command_support::{CommandSupport, SupportVerdict};
 pub use event::CatalogEvent;

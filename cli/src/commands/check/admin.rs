@@ -98,6 +98,7 @@ fn check_release(gateway_release: &str) -> CheckResult {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use causeway_api::CheckState;
     use std::time::Duration;
     use std::time::UNIX_EPOCH;
 
@@ -116,20 +117,20 @@ mod tests {
             (ok.state.as_str(), ok.seen.as_str()),
             ("ok", "this machine is 1s ahead of the gateway")
         );
-        assert_eq!(check(noted - 60).state, "warning");
+        assert_eq!(check(noted - 60).state, CheckState::Warning);
         let hour = check(noted - 3600);
         assert_eq!(
             (hour.state.as_str(), hour.seen.as_str()),
             ("failed", "this machine is 1h behind the gateway")
         );
         for date in [None, Some("tomorrow")] {
-            assert_eq!(check_clock(date, UNIX_EPOCH).state, "warning");
+            assert_eq!(check_clock(date, UNIX_EPOCH).state, CheckState::Warning);
         }
     }
 
     #[test]
     fn another_release_is_a_warning() {
-        assert_eq!(check_release(RELEASE).state, "ok");
-        assert_eq!(check_release("9.9.9").state, "warning");
+        assert_eq!(check_release(RELEASE).state, CheckState::Ok);
+        assert_eq!(check_release("9.9.9").state, CheckState::Warning);
     }
 }

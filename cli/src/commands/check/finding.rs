@@ -1,8 +1,8 @@
 //! Builder for check results.
 
 use crate::error::CliError;
-use causeway_api::CheckResult;
 use causeway_api::check;
+use causeway_api::{CheckResult, CheckState};
 
 /// Number of names listed before the rest are only counted.
 const MAX_LISTED_NAMES: usize = 3;
@@ -30,7 +30,7 @@ impl CheckBuilder {
         cause: impl Into<String>,
         fix: impl Into<String>,
     ) -> CheckResult {
-        CheckResult { state: "ok".to_owned(), ..self.warning(seen, cause, fix) }
+        CheckResult { state: CheckState::Ok.into(), ..self.warning(seen, cause, fix) }
     }
 
     /// The subject works, but is degraded.
@@ -61,7 +61,7 @@ impl CheckBuilder {
         let causes = [causes.as_slice(), more].concat().join("; ");
         let fix = failure.map(|failure| failure.fixes.join("; ")).filter(|fix| !fix.is_empty());
         let cause = Some(causes).filter(|causes| !causes.is_empty());
-        CheckResult { state: "failed".to_owned(), cause, fix, ..self.ok(error.to_string()) }
+        CheckResult { state: CheckState::Failed.into(), cause, fix, ..self.ok(error.to_string()) }
     }
 }
 

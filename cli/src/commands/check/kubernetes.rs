@@ -125,6 +125,7 @@ fn skipped_checks(kubectl: Kubectl<'_>, failures: &[ListingFailure]) -> Option<C
 #[cfg(test)]
 mod tests {
     use super::*;
+    use causeway_api::CheckState;
 
     #[test]
     fn missing_permissions_are_reported_with_the_skipped_checks() {
@@ -141,7 +142,7 @@ mod tests {
             &[forbidden("pods"), forbidden("services"), forbidden("namespaces")],
         );
         let all = all.unwrap();
-        assert_eq!(all.state, "warning", "the Roles of the chart allow no more");
+        assert_eq!(all.state, CheckState::Warning, "the Roles of the chart allow no more");
         assert_eq!(all.seen, "skipped: sidecars, pods without a sidecar, ports of Services");
         assert_eq!(
             all.cause.as_deref(),

@@ -103,6 +103,7 @@ fn evaluate(finding: CheckBuilder, probed: &[LinkAddressProbe]) -> CheckResult {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use causeway_api::CheckState;
 
     fn advertised(ordinal: u16, failure_cause: Option<&str>) -> LinkAddressProbe {
         LinkAddressProbe {
@@ -116,20 +117,20 @@ mod tests {
     fn unresponsive_addresses_are_listed_in_a_warning() {
         let judged = |probed: &[LinkAddressProbe]| evaluate(CheckBuilder::new("x"), probed);
         let one = judged(&[advertised(0, None), advertised(1, Some("no answer in 3 s"))]);
-        assert_eq!(one.state, "warning");
+        assert_eq!(one.state, CheckState::Warning);
         assert_eq!(
             one.seen,
             "no response to this machine from 10.0.0.1:30001 (causeway-gateway-1)"
         );
         assert!(one.cause.unwrap().starts_with("no answer in 3 s; this machine may be outside"));
         let all = judged(&[0, 1, 2, 3].map(|ordinal| advertised(ordinal, None)));
-        assert_eq!(all.state, "ok");
+        assert_eq!(all.state, CheckState::Ok);
         assert!(
             all.seen.ends_with("10.0.0.1:30000, 10.0.0.1:30001, 10.0.0.1:30002 and 1 more"),
             "{}",
             all.seen
         );
-        assert_eq!(judged(&[]).state, "warning");
+        assert_eq!(judged(&[]).state, CheckState::Warning);
     }
 
     #[test]

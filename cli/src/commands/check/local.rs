@@ -75,6 +75,7 @@ fn check_buffer(finding: CheckBuilder, key: &str, value: &Result<String, String>
 #[cfg(test)]
 mod tests {
     use super::*;
+    use causeway_api::CheckState;
     use causeway_api::context::ContextFile;
 
     fn access(mode: u32) -> (tempfile::TempDir, AdminContext) {
@@ -95,12 +96,12 @@ mod tests {
     fn a_context_that_others_can_read_is_a_warning() {
         let (gone, lost) = access(0o600);
         drop(gone);
-        assert_eq!(check_context(&lost).state, "failed", "the folder is gone");
+        assert_eq!(check_context(&lost).state, CheckState::Failed, "the folder is gone");
         let (_dir, private) = access(0o600);
-        assert_eq!(check_context(&private).state, "ok");
+        assert_eq!(check_context(&private).state, CheckState::Ok);
         let (_dir, open) = access(0o640);
         let check = check_context(&open);
-        assert_eq!(check.state, "warning");
+        assert_eq!(check.state, CheckState::Warning);
         assert!(
             check.seen.ends_with("has mode 0640") && check.fix.unwrap().starts_with("chmod 600 ")
         );
@@ -109,7 +110,9 @@ mod tests {
     #[test]
     fn small_buffers_are_a_warning() {
         let state = |text: &str| {
-            check_buffer(CheckBuilder::new("x"), "net.core.rmem_max", &Ok(text.into())).state
+            check_buffer(CheckBuilder::new("x"), "net.core.rmem_max", &Ok(text.into()))
+                .state
+                .to_string()
         };
         assert_eq!((state("16777216\n").as_str(), state("212992\n").as_str()), ("ok", "warning"));
         assert_eq!(state("many").as_str(), "warning");

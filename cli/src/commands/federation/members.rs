@@ -5,7 +5,9 @@ use crate::commands::query::QueryArgs;
 use crate::output::{self, TextTable, list, yes_no};
 use anyhow::Result;
 use causeway_api::text::pluralize;
-use causeway_api::{FederationInfo, FederationMemberInfo, FederationSummary};
+use causeway_api::{
+    FederationInfo, FederationMemberInfo, FederationSummary, MemberState, MembershipState,
+};
 
 /// Prints the members, and then to standard error what an operator should know.
 pub(super) fn show(query: &QueryArgs, federation: &FederationInfo) -> Result<()> {
@@ -25,7 +27,7 @@ fn table(members: &[FederationMemberInfo]) -> String {
             &format!("{}{via}{}{pairwise}", member.state, member.via.join(", ")),
             &member.region,
             &yes_no(member.admitter),
-            &output::optional((member.state != "self").then_some(member.imports)),
+            &output::optional((member.state != MemberState::Own).then_some(member.imports)),
             &labels::format(&member.labels),
         ]);
     }
@@ -33,7 +35,7 @@ fn table(members: &[FederationMemberInfo]) -> String {
 }
 
 fn notes(federation: &FederationInfo) -> Vec<String> {
-    let Some(own) = federation.summary().filter(|own| own.state == "member") else {
+    let Some(own) = federation.summary().filter(|own| own.state == MembershipState::Member) else {
         return vec!["this cluster is in no federation: see `causeway federation --help`".into()];
     };
     let mut notes = vec![format!("federation {}", summary(&own))];
@@ -67,7 +69,7 @@ fn notes(federation: &FederationInfo) -> Vec<String> {
 /// The membership in one line.
 pub(crate) fn summary(federation: &FederationSummary) -> String {
     let FederationSummary { name, connected, .. } = federation;
-    if federation.state != "member" {
+    if federation.state != MembershipState::Member {
         return format!("{name}: this cluster was {}", federation.state);
     }
     let others = pluralize(federation.members.saturating_sub(1), "other member");

@@ -1,14 +1,16 @@
 //! `causeway link create`: sets up both sides of a link, for operators with access to both
 //! clusters.
 
-use super::{ACCEPT_TIMEOUT, STATE_UP, details, wait_until_up};
+use super::{ACCEPT_TIMEOUT, details, wait_until_up};
 use crate::api::{AdminClient, AdminRequest};
 use crate::commands::query::QueryArgs;
 use crate::context::{connect_through_kubernetes, load_named_context};
 use crate::output;
 use anyhow::{Context, Result};
 use causeway_api::context::context_dir;
-use causeway_api::{AcceptInviteRequest, CreatedToken, InviteRequest, LinkInfo, StatusResponse};
+use causeway_api::{
+    AcceptInviteRequest, CreatedToken, InviteRequest, LinkInfo, LinkState, StatusResponse,
+};
 
 /// Lifetime of the invitation, which is used immediately.
 const INVITE_TTL_SECONDS: u64 = 300;
@@ -57,7 +59,7 @@ impl LinkCreateArgs {
             .context("the other cluster issued an invitation, but accepting it failed")?;
         let link = wait_until_up(&api, created);
         self.query.output.show(&link, details)?;
-        let what = if link.state == STATE_UP {
+        let what = if link.state == LinkState::Up {
             "is up"
         } else {
             "was created but is not up yet: see `causeway link list`"

@@ -96,7 +96,7 @@ fn row(name: &str, offer: &OfferInfo, width: TableWidth) -> Vec<String> {
         list(&offer.zones),
         list(&offer.ports),
         format!("{}/{}", offer.healthy, offer.total),
-        offer.origin.clone(),
+        offer.origin.to_string(),
         seconds(offer.stale_for),
     ];
     if width == TableWidth::Wide {

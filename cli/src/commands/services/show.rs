@@ -3,7 +3,7 @@
 use crate::commands::query::QueryArgs;
 use crate::output::{TextTable, instant, list, rtt, seconds, yes_no};
 use anyhow::Result;
-use causeway_api::{OfferDetail, ServiceDetail};
+use causeway_api::{OfferDetail, OfferOrigin, ServiceDetail};
 use causeway_model::ServiceName;
 
 const AFTER_HELP: &str = "Virtual addresses (vip) appear once a sidecar has requested them. Each \
@@ -72,7 +72,7 @@ fn offer(detail: &OfferDetail) -> String {
     table.field("ports", list(&offer.ports));
     table.field("identities", list(&offer.identities));
     table.field("healthy", format!("{} of {}", offer.healthy, offer.total));
-    if offer.origin == "local" {
+    if offer.origin == OfferOrigin::Local {
         table.field("exported to", list(&offer.exported_to));
     }
     if let Some(link) = &detail.link {
@@ -115,7 +115,7 @@ fn endpoints(detail: &OfferDetail) -> Option<String> {
     let more =
         usize::try_from(detail.offer.total).unwrap_or(usize::MAX).saturating_sub(known.len());
     // For another cluster, only the endpoints in use here are available.
-    let more = if more > 0 && detail.offer.origin == "local" {
+    let more = if more > 0 && detail.offer.origin == OfferOrigin::Local {
         format!("\n  and {more} more")
     } else {
         String::new()

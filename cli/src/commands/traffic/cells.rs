@@ -2,6 +2,8 @@
 
 use crate::output::{Tone, optional};
 use causeway_api::stats::{FailureInfo, ServiceStats, TrafficSummary};
+use causeway_model::ReasonCode;
+use causeway_wire::telemetry::ResponsibleParty;
 
 /// Traffic with a lower share of successes is failing.
 const MIN_SUCCESS_RATIO: f64 = 0.99;
@@ -88,7 +90,11 @@ fn success_without_client_errors(traffic: &TrafficSummary) -> f64 {
 
 /// An unknown service, port or address does not count, because it may just have been removed.
 fn is_client_error(failure: &FailureInfo) -> bool {
-    failure.party == "client" && !failure.reason.ends_with("-unknown")
+    let is_unknown = matches!(
+        ReasonCode::from_text(&failure.reason),
+        Some(ReasonCode::ServiceUnknown | ReasonCode::PortUnknown | ReasonCode::VipUnknown)
+    );
+    ResponsibleParty::from_text(&failure.party) == Some(ResponsibleParty::Client) && !is_unknown
 }
 
 /// The cells under [`FIGURES`].

@@ -3,7 +3,8 @@
 use super::failures::timeouts;
 use super::service_traffic::{LATEST_SECS, ServiceTraffic, TRIAL_SECS, host, succeeded};
 use crate::health_checks::Reason;
-use crate::health_checks::findings::{CRITICAL, cause, describe};
+use crate::health_checks::findings::{cause, describe};
+use causeway_api::Severity;
 use causeway_api::diagnosis::DiagnosedCause;
 use causeway_api::stats::{EndpointTraffic, TrafficSummary};
 use causeway_api::text::pluralize;
@@ -72,7 +73,7 @@ fn hung_service(service: &ServiceTraffic<'_>) -> Option<DiagnosedCause> {
         cause(Reason::FailingService, service.location(), detail, service.hang_remedy());
     cause.since = Some(service.now.saturating_sub(age));
     if is_stopped {
-        cause.severity = CRITICAL.to_owned();
+        cause.severity = Severity::Critical.into();
     }
     Some(cause)
 }

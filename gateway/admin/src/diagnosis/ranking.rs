@@ -4,10 +4,10 @@ use super::failures::classify;
 use super::service_traffic::caller;
 use super::symptoms::{self, is_blocked_link, reason_of};
 use crate::health_checks::Reason;
-use crate::health_checks::findings::CRITICAL;
 use causeway_api::diagnosis::{CauseLocation, DiagnosedCause};
 use causeway_api::stats::EdgeStats;
 use causeway_api::text::join_limited;
+use causeway_api::{LocationKind, Severity};
 use std::cmp::Reverse;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,7 +33,7 @@ pub(super) fn rank(causes: Vec<DiagnosedCause>, edges: &[EdgeStats]) -> Vec<Diag
         cause.symptoms.truncate(MAX_AFFECTED);
         let mut affected = undelivered.stopped_by(cause);
         if !affected.is_empty() {
-            cause.severity = CRITICAL.to_owned();
+            cause.severity = Severity::Critical.into();
         }
         affected.extend(cause.affected.iter().map(String::as_str));
         affected.sort();
@@ -43,7 +43,7 @@ pub(super) fn rank(causes: Vec<DiagnosedCause>, edges: &[EdgeStats]) -> Vec<Diag
     }
     causes.sort_by_cached_key(|cause| {
         let affected = cause.affected.len() + cause.omitted_affected;
-        (cause.severity != CRITICAL, reason_of(cause), Reverse(affected))
+        (cause.severity != Severity::Critical, reason_of(cause), Reverse(affected))
     });
     causes
 }
@@ -70,9 +70,11 @@ impl<'a> UndeliveredCalls<'a> {
     /// The callers whose calls `cause` explains.
     fn stopped_by(&self, cause: &DiagnosedCause) -> Vec<&str> {
         let at = &cause.location;
-        let lists = match at.kind.as_str() {
+        let lists = match at.kind.known() {
             _ if !stops_calls(reason_of(cause)) => [None, None],
-            "link" | "gateway" | "certificate" => [Some(&self.by_caller), None],
+            Some(LocationKind::Link | LocationKind::Gateway | LocationKind::Certificate) => {
+                [Some(&self.by_caller), None]
+            }
             _ => [Some(&*at.name), at.service.as_deref()].map(|name| self.by_service.get(name?)),
         };
         let stopped = lists.into_iter().flatten().flatten().filter(|call| depends_on(call.1, at));
@@ -90,7 +92,7 @@ fn merge(causes: Vec<DiagnosedCause>) -> Vec<DiagnosedCause> {
                 let first = entry.into_mut();
                 first.since = first.since.into_iter().chain(cause.since).min();
                 first.affected.extend(cause.affected);
-                if cause.severity == CRITICAL {
+                if cause.severity == Severity::Critical {
                     first.severity = cause.severity;
                 }
             }
@@ -111,7 +113,7 @@ fn remove_partial_views(causes: &mut Vec<DiagnosedCause>) {
         match reason_of(cause) {
             Reason::PacketLoss | Reason::SlowPath => !is_throttled,
             // an exhausted policer still passes small packets
-            Reason::MtuTooSmall => !is_throttled || cause.severity == CRITICAL,
+            Reason::MtuTooSmall => !is_throttled || cause.severity == Severity::Critical,
             Reason::UdpBlocked => !is_throttled && !too_small.contains(&cause.location),
             _ => true,
         }
@@ -125,7 +127,7 @@ fn list_failing_services(link: &mut DiagnosedCause) {
     if !services.is_empty() && !link.affected.is_empty() {
         let services = join_limited(services, MAX_LISTED_SERVICES, ", ");
         link.detail = format!("{}; calls to {services} fail", link.detail);
-        link.severity = CRITICAL.to_owned();
+        link.severity = Severity::Critical.into();
     }
 }
 
@@ -157,10 +159,16 @@ fn stops_calls(reason: Reason) -> bool {
 fn depends_on(edge: &EdgeStats, location: &CauseLocation) -> bool {
     // Calls that found no endpoint may have been meant for any cluster.
     let may_go_to = |cluster: &String| edge.cluster.as_ref().is_none_or(|to| to == cluster);
-    match location.kind.as_str() {
-        "link" => may_go_to(&location.name) || edge.caller_cluster == location.name,
-        "gateway" => edge.cluster.as_ref().is_some_and(|to| *to != edge.caller_cluster),
-        "certificate" => may_go_to(&location.cluster) || edge.caller_cluster == location.cluster,
+    match location.kind.known() {
+        Some(LocationKind::Link) => {
+            may_go_to(&location.name) || edge.caller_cluster == location.name
+        }
+        Some(LocationKind::Gateway) => {
+            edge.cluster.as_ref().is_some_and(|to| *to != edge.caller_cluster)
+        }
+        Some(LocationKind::Certificate) => {
+            may_go_to(&location.cluster) || edge.caller_cluster == location.cluster
+        }
         _ => {
             (location.name == edge.service || location.service.as_ref() == Some(&edge.service))
                 && may_go_to(&location.cluster)

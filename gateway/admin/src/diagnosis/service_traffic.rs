@@ -1,6 +1,7 @@
 //! The data that the traffic rules judge.
 
 use crate::health_checks::findings::location;
+use causeway_api::LocationKind;
 use causeway_api::diagnosis::CauseLocation;
 use causeway_api::stats::{EdgeStats, EndpointTraffic, ServiceStats, TrafficPoint, TrafficSummary};
 
@@ -31,13 +32,13 @@ pub(super) struct ServiceTraffic<'a> {
 
 impl ServiceTraffic<'_> {
     pub(super) fn location(&self) -> CauseLocation {
-        location("service", &self.stats.service, self.cluster)
+        location(LocationKind::Service, &self.stats.service, self.cluster)
     }
 
     pub(super) fn endpoint_location(&self, endpoint: &EndpointTraffic) -> CauseLocation {
         let name = endpoint.id.clone();
         let host = endpoint.host.clone();
-        CauseLocation { kind: "endpoint".to_owned(), name, host, ..self.location() }
+        CauseLocation { kind: LocationKind::Endpoint.into(), name, host, ..self.location() }
     }
 
     /// The host of all endpoints with traffic, if they share one.

@@ -1,10 +1,11 @@
 //! Rules for the status that a sidecar reports.
 
-use crate::health_checks::findings::{CRITICAL, cause, location};
+use crate::health_checks::findings::{cause, location};
 use crate::health_checks::{Reason, host};
 use causeway_api::diagnosis::{CauseLocation, DiagnosedCause};
 use causeway_api::sidecars::{SidecarInfo, SidecarProblemInfo};
 use causeway_api::text::format_rough_duration;
+use causeway_api::{LocationKind, PathTransport, Severity};
 use causeway_gateway_state::GatewayState;
 use causeway_model::{SpiffeId, SpiffeRole};
 use causeway_transport::forward::SOCKET_BUFFER;
@@ -33,7 +34,7 @@ pub(super) fn causes(sidecar: &SidecarInfo, cluster: &str, now: u64) -> Vec<Diag
         let since = Some(sidecar.svid_expires_at);
         causes.push(DiagnosedCause { since, ..add(Reason::CertificateExpired, detail) });
     }
-    if sidecar.transport == "tcp" {
+    if sidecar.transport == PathTransport::Tcp {
         let detail = "it reaches its gateway over TCP, where one lost packet delays all calls";
         causes.push(add(Reason::UdpBlocked, detail.to_owned()));
     }
@@ -59,7 +60,7 @@ pub(super) fn without_egress_support(state: &GatewayState) -> Vec<DiagnosedCause
     let reason = Reason::EgressUnenforced;
     let describe = |(identity, workload)| {
         let (policy, _) = catalog.egress_policies_of(&identity).pop()?;
-        let at = location("sidecar", workload, &state.replica.node.cluster().name);
+        let at = location(LocationKind::Sidecar, workload, &state.replica.node.cluster().name);
         Some(cause(
             reason,
             at,
@@ -71,7 +72,10 @@ pub(super) fn without_egress_support(state: &GatewayState) -> Vec<DiagnosedCause
 }
 
 fn sidecar_location(sidecar: &SidecarInfo, cluster: &str) -> CauseLocation {
-    CauseLocation { host: Some(sidecar.host.clone()), ..location("sidecar", &sidecar.id, cluster) }
+    CauseLocation {
+        host: Some(sidecar.host.clone()),
+        ..location(LocationKind::Sidecar, &sidecar.id, cluster)
+    }
 }
 
 fn reported(problem: &SidecarProblemInfo, sidecar: &SidecarInfo, cluster: &str) -> DiagnosedCause {
@@ -88,7 +92,7 @@ fn reported(problem: &SidecarProblemInfo, sidecar: &SidecarInfo, cluster: &str) 
 fn complete(cause: &mut DiagnosedCause, sidecar: &SidecarInfo) {
     let reason = Reason::from_name(&cause.reason);
     if matches!(reason, Some(Reason::CertificateExpired | Reason::DnsLoop)) {
-        cause.severity = CRITICAL.to_owned();
+        cause.severity = Severity::Critical.into();
     }
     cause.detail = format!("{} ({} on {})", cause.detail, sidecar.identity, sidecar.host);
     if cause.location.service.is_none()

@@ -2,9 +2,9 @@
 
 use super::service_traffic::{caller, failed};
 use crate::health_checks::Reason;
-use crate::health_checks::findings::CRITICAL;
 use causeway_api::diagnosis::{CauseSymptom, DiagnosedCause};
 use causeway_api::stats::EdgeStats;
+use causeway_api::{LocationKind, Severity};
 use std::collections::{HashMap, HashSet};
 use std::iter::once;
 use std::mem;
@@ -63,7 +63,7 @@ fn groups_of(reason: Reason, cause: &DiagnosedCause) -> impl Iterator<Item = Cau
     let names = once(&at.name).chain(service).chain(&at.host);
     let is_global = matches!(reason, UnlinkedCluster | CpuStarvation | SmallSocketBuffers);
     (names.map(|name| CauseGroup::Place(at.cluster.clone(), name.clone())))
-        .chain((at.kind == "link").then(|| CauseGroup::Link(at.name.clone())))
+        .chain((at.kind == LocationKind::Link).then(|| CauseGroup::Link(at.name.clone())))
         .chain(is_global.then_some(CauseGroup::Everywhere))
 }
 
@@ -177,7 +177,7 @@ fn explains(
     let is_same_host = is_same_cluster && here.host.is_some() && here.host == there.host;
     let is_same_service =
         is_same_cluster && here.service.is_some() && here.service == there.service;
-    let is_behind_link = here.kind == "link" && here.name == there.cluster;
+    let is_behind_link = here.kind == LocationKind::Link && here.name == there.cluster;
     match (*reason, *effect) {
         (LinkDown | LinkPaused, _) if there.service.is_some() => {
             is_behind_link && is_blocked_link(root)
@@ -218,13 +218,13 @@ fn explains(
 pub(super) fn is_blocked_link(cause: &DiagnosedCause) -> bool {
     match reason_of(cause) {
         // it is only a warning while packets get through
-        Reason::LinkDown => cause.severity == CRITICAL,
+        Reason::LinkDown => cause.severity == Severity::Critical,
         reason => reason == Reason::LinkPaused,
     }
 }
 
 fn absorb(root: &mut DiagnosedCause, mut symptom: DiagnosedCause) {
-    if symptom.severity == CRITICAL {
+    if symptom.severity == Severity::Critical {
         root.severity = symptom.severity;
     }
     // copying the longer lists each time would be quadratic

@@ -4,6 +4,7 @@ use super::service_traffic::ServiceTraffic;
 use super::{FirstNoticed, failures, latency, ranking};
 use crate::health_checks::Reason;
 use crate::health_checks::findings::{cause, location};
+use causeway_api::LocationKind;
 use causeway_api::diagnosis::DiagnosedCause;
 use causeway_api::stats::{
     EdgeStats, EndpointTraffic, FailureInfo, ServiceStats, TrafficPoint, TrafficSummary,
@@ -97,7 +98,7 @@ fn rare_failures_count_only_if_one_caller_has_many() {
     case.callers =
         vec![edge("job.shop", failing(5, 5, "denied")), edge("web.shop", taking(995, 1.0))];
     let causes = case.causes(failing(1000, 5, "denied"));
-    assert_eq!((&*causes[0].reason, &*causes[0].severity), ("denied-by-policy", "warning"));
+    assert_eq!((&*causes[0].reason, causes[0].severity.as_str()), ("denied-by-policy", "warning"));
     assert_eq!(causes[0].affected, ["job.shop in iad"]);
 }
 
@@ -144,7 +145,8 @@ fn a_cause_starts_with_the_latest_run_of_failures() {
 fn a_start_is_kept_until_the_cause_clears() {
     let mut noticed = FirstNoticed::default();
     let since = |noticed: &mut FirstNoticed, now| {
-        let mut causes = [cause(Reason::LinkPaused, location("link", "phx", "iad"), "", "")];
+        let mut causes =
+            [cause(Reason::LinkPaused, location(LocationKind::Link, "phx", "iad"), "", "")];
         noticed.apply(&mut causes, now);
         causes[0].since.unwrap()
     };
@@ -159,7 +161,12 @@ fn a_blocked_link_replaces_the_failures_that_it_causes() {
         let traffic = failing(10, 10, failure);
         let mut causes = TrafficCase::default().causes(traffic.clone());
         for peer in ["fra", "phx"] {
-            causes.push(cause(Reason::LinkPaused, location("link", peer, "iad"), "", ""));
+            causes.push(cause(
+                Reason::LinkPaused,
+                location(LocationKind::Link, peer, "iad"),
+                "",
+                "",
+            ));
         }
         let ranked = ranking::rank(causes, &[edge("web.shop", traffic)]).into_iter();
         let describe =
@@ -179,7 +186,8 @@ fn a_throttled_link_replaces_its_own_loss_and_delay() {
         (Reason::ThrottledPath, "phx"),
         (Reason::PacketLoss, "fra"),
     ];
-    let causes = causes.map(|(reason, peer)| cause(reason, location("link", peer, "iad"), "", ""));
+    let causes = causes
+        .map(|(reason, peer)| cause(reason, location(LocationKind::Link, peer, "iad"), "", ""));
     let ranked = ranking::rank(causes.into(), &[]).into_iter();
     let named: Vec<_> =
         ranked.map(|cause| format!("{} {}", cause.reason, cause.location.name)).collect();
@@ -202,10 +210,10 @@ fn a_busy_host_is_one_finding() {
         cause(reason, at, "", "")
     };
     let causes = vec![
-        on(Reason::SlowService, "service", "pay.shop", "vm-1"),
-        on(Reason::SlowService, "service", "job.shop", "vm-2"),
-        on(Reason::CpuStarvation, "sidecar", "0a", "vm-1"),
-        on(Reason::CpuStarvation, "sidecar", "0b", "vm-1"),
+        on(Reason::SlowService, LocationKind::Service, "pay.shop", "vm-1"),
+        on(Reason::SlowService, LocationKind::Service, "job.shop", "vm-2"),
+        on(Reason::CpuStarvation, LocationKind::Sidecar, "0a", "vm-1"),
+        on(Reason::CpuStarvation, LocationKind::Sidecar, "0b", "vm-1"),
     ];
     let [host, other] = ranking::rank(causes, &[]).try_into().unwrap();
     assert_eq!(host.summary, "the sidecar on vm-1 in iad does not get enough CPU time");
@@ -221,7 +229,12 @@ fn a_service_that_passes_on_the_failures_of_another_is_a_symptom() {
         (into.service, into.cluster) = ("web.shop".into(), Some("iad".into()));
         let case = TrafficCase { callers: vec![out.clone()], ..TrafficCase::default() };
         let mut causes = case.causes(out.traffic.clone());
-        causes.push(cause(Reason::FailingService, location("service", "web.shop", "iad"), "", ""));
+        causes.push(cause(
+            Reason::FailingService,
+            location(LocationKind::Service, "web.shop", "iad"),
+            "",
+            "",
+        ));
         let ranked = ranking::rank(causes, &[out, into]).into_iter();
         ranked.map(|cause| cause.location.name).collect::<Vec<_>>()
     };
@@ -232,7 +245,8 @@ fn a_service_that_passes_on_the_failures_of_another_is_a_symptom() {
 #[test]
 fn udp_is_not_blocked_on_a_link_that_passes_small_packets() {
     let causes = [Reason::UdpBlocked, Reason::MtuTooSmall];
-    let causes = causes.map(|reason| cause(reason, location("link", "phx", "iad"), "", ""));
+    let causes =
+        causes.map(|reason| cause(reason, location(LocationKind::Link, "phx", "iad"), "", ""));
     let ranked: Vec<_> =
         ranking::rank(causes.into(), &[]).into_iter().map(|cause| cause.reason).collect();
     assert_eq!(ranked, ["mtu-too-small"]);
@@ -242,9 +256,14 @@ fn udp_is_not_blocked_on_a_link_that_passes_small_packets() {
 fn a_blocked_link_explains_thousands_of_services_and_counts_what_it_does_not_list() {
     let failing = (0..3000).map(|n| DiagnosedCause {
         affected: vec![format!("web-{}.shop in iad", n % 700)],
-        ..cause(Reason::UnreachableService, location("service", format!("s{n}.a"), "phx"), "", "")
+        ..cause(
+            Reason::UnreachableService,
+            location(LocationKind::Service, format!("s{n}.a"), "phx"),
+            "",
+            "",
+        )
     });
-    let link = cause(Reason::LinkPaused, location("link", "phx", "iad"), "", "");
+    let link = cause(Reason::LinkPaused, location(LocationKind::Link, "phx", "iad"), "", "");
     let ranked = ranking::rank(failing.chain([link]).collect(), &[]);
     assert_eq!((ranked.len(), ranked[0].symptoms.len(), ranked[0].omitted_symptoms), (1, 50, 2950));
     assert_eq!((ranked[0].affected.len(), ranked[0].omitted_affected), (50, 650));
@@ -253,7 +272,7 @@ fn a_blocked_link_explains_thousands_of_services_and_counts_what_it_does_not_lis
 #[test]
 fn thousands_of_services_that_depend_on_a_failing_one_are_its_symptoms() {
     let name = |n: usize| format!("s{n}.shop");
-    let at = |n| location("service", name(n), "iad");
+    let at = |n| location(LocationKind::Service, name(n), "iad");
     let mut causes: Vec<_> =
         (0..3000).map(|n| cause(Reason::FailingService, at(n), "", "")).collect();
     let calls = (1..3000).map(|n| {

@@ -13,7 +13,7 @@ use axum::Json;
 use axum::extract::State;
 use causeway_api::{
     AcceptInviteRequest, ApiWarning, CreatedToken, EmptyResponse, InviteRequest, LinkGatewayInfo,
-    LinkInfo, LinkPolicyRequest, LinkSummary, PauseRequest,
+    LinkInfo, LinkPolicyRequest, LinkSummary, PathTransport, PauseRequest,
 };
 use causeway_catalog::{
     Catalog, ChangeIf, CommandRefusal, LinkRecord, MergeRule, PauseLink, RemoveLink, SetLinkPolicy,
@@ -195,7 +195,7 @@ pub(super) fn link_summary(gateway_state: &GatewayState, link: &LinkRecord) -> L
     let (state, stale_for) = linking::link_state(gateway_state, link);
     LinkSummary {
         cluster: link.peer.name.to_string(),
-        state: state.to_owned(),
+        state: state.into(),
         federated: link.federated,
         stale_for: stale_for.map(|silent| silent.as_secs()),
     }
@@ -303,7 +303,7 @@ fn gateway_to_api(
         addr: path.map_or_else(named, |path| path.addr.to_string()),
         transport: path
             .filter(|path| path.ports_alive + path.ports_draining > 0)
-            .map(|path| if path.over_tcp { "tcp" } else { "udp" }.to_owned()),
+            .map(|path| if path.over_tcp { PathTransport::Tcp } else { PathTransport::Udp }.into()),
         load_balanced: false,
         ports: path.map_or((0, 0), |path| (path.ports_alive, path.ports)),
         rtt_us: path.and_then(|path| path.srtt_us),

@@ -42,11 +42,12 @@ fn check_failing(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use causeway_api::CheckState;
 
     #[test]
     fn an_attestor_without_keys_is_named_with_the_cause() {
         assert!(check(0, &[]).is_empty());
-        assert_eq!(check(2, &[])[0].state, "ok");
+        assert_eq!(check(2, &[])[0].state, CheckState::Ok);
         let failing = |has_cached_keys| {
             let cause = "cannot connect: connection refused".to_owned();
             [FailingAttestor { name: "prod".parse().unwrap(), cause, has_cached_keys }]

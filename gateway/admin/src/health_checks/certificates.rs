@@ -95,6 +95,7 @@ fn age(then: SystemTime, now: SystemTime) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use causeway_api::CheckState;
 
     const HOUR: Duration = Duration::from_secs(3600);
 
@@ -105,10 +106,14 @@ mod tests {
         let validity =
             SvidValidity { issued, renew_at: issued + 16 * HOUR, not_after: issued + 24 * HOUR };
         let check = |after: Duration| gateway_svid(validity, issued + after);
-        assert_eq!(check(4 * HOUR).state, "ok");
-        assert_eq!(check(16 * HOUR + minute).state, "ok", "a renewal takes a moment");
-        assert_eq!(check(18 * HOUR).state, "warning");
-        assert_eq!(check(20 * HOUR + minute).state, "failed", "five sixths of its life are over");
+        assert_eq!(check(4 * HOUR).state, CheckState::Ok);
+        assert_eq!(check(16 * HOUR + minute).state, CheckState::Ok, "a renewal takes a moment");
+        assert_eq!(check(18 * HOUR).state, CheckState::Warning);
+        assert_eq!(
+            check(20 * HOUR + minute).state,
+            CheckState::Failed,
+            "five sixths of its life are over"
+        );
         let gone = check(27 * HOUR);
         assert_eq!((gone.state.as_str(), gone.seen.as_str()), ("failed", "expired 3 hours ago"));
     }
@@ -118,8 +123,8 @@ mod tests {
         let none: Option<&String> = None;
         let wrong = Some("it is the key of another cluster".to_owned());
         let key = SealKey::generate().unwrap();
-        assert_eq!(seal_key(GatewayRole::Forwarder, None, wrong.as_ref()).state, "ok");
-        assert_eq!(seal_key(GatewayRole::Gateway, Some(&key), none).state, "ok");
+        assert_eq!(seal_key(GatewayRole::Forwarder, None, wrong.as_ref()).state, CheckState::Ok);
+        assert_eq!(seal_key(GatewayRole::Gateway, Some(&key), none).state, CheckState::Ok);
         let check = seal_key(GatewayRole::Gateway, None, wrong.as_ref());
         assert_eq!((check.state.as_str(), check.seen.as_str()), ("failed", "missing"));
         assert_eq!(check.cause, wrong);

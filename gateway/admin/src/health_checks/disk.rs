@@ -52,6 +52,7 @@ pub(super) fn available(dir: &Path) -> CheckResult {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use causeway_api::CheckState;
 
     #[test]
     fn the_result_follows_the_last_probe() {
@@ -63,12 +64,12 @@ mod tests {
             (healthy.state.as_str(), healthy.seen.as_str()),
             ("ok", "/data is writable, a flush took 3 ms")
         );
-        assert_eq!(writable(dir, &took(900), now).state, "warning");
+        assert_eq!(writable(dir, &took(900), now).state, CheckState::Warning);
         let cause = "cannot write into /data: No space left on device";
         let full = DiskStatus { failure: Some((cause.into(), now)), ..took(3) };
         let check = writable(dir, &full, now + Duration::from_secs(30));
         assert_eq!((check.state.as_str(), check.cause.as_deref()), ("failed", Some(cause)));
         assert_eq!(check.seen, "/data has not been writable for 30 s");
-        assert_eq!(available(Path::new("/nonexistent/causeway")).state, "failed");
+        assert_eq!(available(Path::new("/nonexistent/causeway")).state, CheckState::Failed);
     }
 }

@@ -2,10 +2,11 @@
 
 use super::Reason;
 use super::findings::{CheckFindings, location};
+use causeway_api::LocationKind;
 use causeway_api::check::{ok, warning};
 use causeway_api::text::pluralize;
 use causeway_catalog::{
-    Catalog, FederationMember, FederationRecord, MemberDeparture, MemberStanding,
+    Catalog, CommandName, FederationMember, FederationRecord, MemberDeparture, MemberStanding,
 };
 use causeway_model::ClusterName;
 use causeway_runtime::clock::unix_now;
@@ -41,7 +42,7 @@ pub(super) fn check(catalog: &Catalog, found: &mut CheckFindings) {
         found.checks.push(ok(&name, &seen));
     }
     for MembershipProblem { reason, cluster, cause, fix } in problems {
-        let at = location("cluster", &cluster, &cluster);
+        let at = location(LocationKind::Cluster, &cluster, &cluster);
         found.add(reason, &at, warning(&name, &seen, cause, fix));
     }
 }
@@ -51,7 +52,14 @@ fn has_recent_withdrawal(catalog: &Catalog) -> bool {
     let since = unix_now().saturating_sub(REMOVAL_REPORT_SECS);
     catalog.audit().any(|entry| {
         entry.at > since
-            && matches!(&*entry.command, "remove-member" | "demote-member" | "leave-federation")
+            && matches!(
+                CommandName::from_text(&entry.command),
+                Some(
+                    CommandName::RemoveMember
+                        | CommandName::DemoteMember
+                        | CommandName::LeaveFederation
+                )
+            )
     })
 }
 

@@ -141,6 +141,7 @@ fn buffer(name: &str, sysctl: &str, granted: usize) -> CheckResult {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use causeway_api::CheckState;
 
     #[test]
     fn a_small_buffer_names_the_setting() {
@@ -164,9 +165,12 @@ mod tests {
             ahead,
         };
         let sibling = |ahead| ClockOffset { node: NodeId(2), cluster: None, ahead };
-        assert_eq!(clock(1_700_000_000, &[peer("phx", 60), peer("fra", -60)]).state, "ok");
+        assert_eq!(
+            clock(1_700_000_000, &[peer("phx", 60), peer("fra", -60)]).state,
+            CheckState::Ok
+        );
         let one = clock(1_700_000_000, &[peer("phx", -90), peer("fra", 1)]);
-        assert_eq!(one.state, "warning");
+        assert_eq!(one.state, CheckState::Warning);
         assert!(
             one.seen.ends_with("gateway 0000000000000007 of phx was 90 s behind when it connected"),
             "{}",
@@ -175,12 +179,12 @@ mod tests {
         let all = clock(1_700_000_000, &[peer("phx", 400), peer("fra", 390)]);
         assert!(all.cause.unwrap().starts_with("all other clocks differ: this gateway's clock"));
         let own = clock(1_700_000_000, &[sibling(3_600), peer("fra", 1)]);
-        assert_eq!(own.state, "warning");
+        assert_eq!(own.state, CheckState::Warning);
         assert!(
             own.seen.ends_with("gateway 0000000000000002 of this cluster is 60 minutes ahead"),
             "{}",
             own.seen
         );
-        assert_eq!(clock(1_700_000_000, &[sibling(-60)]).state, "ok");
+        assert_eq!(clock(1_700_000_000, &[sibling(-60)]).state, CheckState::Ok);
     }
 }

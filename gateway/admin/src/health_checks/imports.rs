@@ -80,6 +80,7 @@ pub(super) fn over_limit(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use causeway_api::CheckState;
     use causeway_model::{ClusterId, Protocol};
 
     fn excluded(service: &str, cluster: &str, why: ConflictReason) -> ExcludedImport {
@@ -129,7 +130,7 @@ mod tests {
             excluded("b.shop", "phx", ConflictReason::NotMerged),
         ];
         let check = definitions(&unmerged, 5, 5);
-        assert_eq!(check.state, "ok");
+        assert_eq!(check.state, CheckState::Ok);
         assert!(check.seen.ends_with(
             "; 2 have the same name as a local service and are not merged with it: a.shop of phx \
              and others"

@@ -1,9 +1,9 @@
 //! Checks links to other clusters and the paths to their gateways.
 
 use super::{MAX_LISTED, Reason, dial_advice, tcp_fallback};
-use causeway_api::CheckResult;
 use causeway_api::check::{failed, ok, warning};
 use causeway_api::text::{format_rough_duration, join_limited, pluralize};
+use causeway_api::{CheckResult, CheckState, LinkState};
 use causeway_forwarder::PathStatus;
 use causeway_gateway_state::link_health::LinkDialFailure;
 use causeway_links::path_health::{GatewayId, PairConnectivity};
@@ -23,8 +23,7 @@ pub(super) struct LinkObservation<'a> {
     pub(super) cluster: &'a ClusterName,
     /// Whether the federation made the link.
     pub(super) is_federated: bool,
-    /// `up`, `stale`, `down`, `one-way` or `paused`.
-    pub(super) state: &'a str,
+    pub(super) state: LinkState,
     /// How long the peer has been unresponsive.
     pub(super) stale_for: Option<Duration>,
     /// How its services are treated while the link is stale.
@@ -145,11 +144,11 @@ impl LinkObservation<'_> {
 /// not pass.
 pub(super) fn link(observed: &LinkObservation<'_>, own: ClusterId) -> (Reason, CheckResult) {
     let (reason, mut check) = classify(observed, own);
-    if check.state == "failed" && observed.sibling_reaches {
-        check.state = "warning".to_owned();
+    if check.state == CheckState::Failed && observed.sibling_reaches {
+        check.state = CheckState::Warning.into();
     }
     if matches!(reason, Reason::LinkDown | Reason::CutOffGateway)
-        && observed.state != "up"
+        && observed.state != LinkState::Up
         && let Some(failure) = observed.dial_failure
     {
         dial_advice::apply(&mut check, observed.cluster, failure);
@@ -181,30 +180,31 @@ fn classify(observed: &LinkObservation<'_>, own: ClusterId) -> (Reason, CheckRes
     }
     if let Some(path) = observed.paths.iter().find(|path| path.drops_large_packets) {
         let mut check = tcp_fallback::mtu_warning(name, description, path);
-        if observed.state == "down" {
-            check.state = "failed".to_owned();
+        if observed.state == LinkState::Down {
+            check.state = CheckState::Failed.into();
         }
         return (Reason::MtuTooSmall, check);
     }
     if let Some(check) = one_way(&name, &description, observed, own) {
         return (Reason::OneWayLink, check);
     }
-    if observed.state == "one-way" {
+    if observed.state == LinkState::OneWay {
         return (Reason::OneWayLink, one_way_elsewhere(name, description, cluster));
     }
-    if observed.state == "up" && !observed.via.is_empty() {
+    if observed.state == LinkState::Up && !observed.via.is_empty() {
         return (Reason::LinkDown, ok(name, description));
     }
     if let Some(check) = outbound_loss(&name, &description, observed) {
         return (Reason::OneWayLink, check);
     }
-    if observed.state == "down" || observed.paths.iter().all(|path| path.ports_alive == 0) {
+    if observed.state == LinkState::Down || observed.paths.iter().all(|path| path.ports_alive == 0)
+    {
         if observed.sibling_reaches && observed.via.is_empty() {
             return (Reason::CutOffGateway, cut_off(name, description, observed));
         }
         return (Reason::LinkDown, unreachable_link(name, description, observed));
     }
-    if observed.sessions == 0 || observed.state != "up" {
+    if observed.sessions == 0 || observed.state != LinkState::Up {
         let cause = format!(
             "packets get through, but no control connection to {cluster} is active: its gateways \
              are hung, refuse ours, or were just disconnected"

@@ -4,8 +4,8 @@ use super::Reason;
 use super::findings::{CheckFindings, local, location, set_age};
 use super::link_paths::{self, HEARD_WITHIN, HEAVY_LOSS_PERCENT, LinkObservation};
 use crate::path_choice;
-use causeway_api::CheckResult;
 use causeway_api::check::warning;
+use causeway_api::{CheckResult, LinkState, LocationKind};
 use causeway_forwarder::Forwarder;
 use causeway_gateway_links as links;
 use causeway_gateway_state::link_health::LinkDialFailure;
@@ -57,7 +57,7 @@ pub(super) fn check(state: &GatewayState, now: Instant, found: &mut CheckFinding
         let control = control.unwrap_or_default();
         let mut of_link: Vec<_> =
             paths.iter().filter(|path| path.cluster == Some(cluster)).collect();
-        let is_load_balanced = link_state == "up" && state.replica.is_load_balanced();
+        let is_load_balanced = link_state == LinkState::Up && state.replica.is_load_balanced();
         // a load balancer decides which gateways of a peer behind NAT this one reaches
         of_link.retain(|path| {
             !is_load_balanced
@@ -90,7 +90,7 @@ pub(super) fn check(state: &GatewayState, now: Instant, found: &mut CheckFinding
         add_causes(&state.replica, &observed, found);
         add_path_fault(&state.replica, &state.forwarder, &observed, &choice, found);
         if let Some(check) = choice.direct_lost_for.and_then(|time| lost_direct(&observed, time)) {
-            let at = local(&state.replica, "link", observed.cluster);
+            let at = local(&state.replica, LocationKind::Link, observed.cluster);
             set_age(found.add(Reason::DirectPathDown, &at, check), choice.direct_lost_for);
         }
     }
@@ -140,15 +140,17 @@ fn add_path_fault(
         path_choice::explain(replica, forwarder, choice),
         fix,
     );
-    set_age(found.add(reason, &local(replica, "link", cluster), check), Some(age));
+    set_age(found.add(reason, &local(replica, LocationKind::Link, cluster), check), Some(age));
 }
 
 fn add_causes(replica: &ClusterReplica, observed: &LinkObservation<'_>, found: &mut CheckFindings) {
     let (reason, check) = link_paths::link(observed, replica.node.cluster().id);
-    let of_link = local(replica, "link", observed.cluster);
+    let of_link = local(replica, LocationKind::Link, observed.cluster);
     let at = match (reason, observed.dead_path()) {
-        (Reason::DeadGateway, Some(path)) => location("gateway", path.node, observed.cluster),
-        (Reason::CutOffGateway, _) => local(replica, "gateway", replica.node.id()),
+        (Reason::DeadGateway, Some(path)) => {
+            location(LocationKind::Gateway, path.node, observed.cluster)
+        }
+        (Reason::CutOffGateway, _) => local(replica, LocationKind::Gateway, replica.node.id()),
         _ => of_link.clone(),
     };
     set_age(found.add(reason, &at, check), observed.stale_for);

@@ -2,10 +2,10 @@
 
 use super::findings::{cause, local, set_age};
 use super::{MAX_LISTED, Reason};
-use causeway_api::CheckResult;
 use causeway_api::check::{ok, warning};
 use causeway_api::diagnosis::DiagnosedCause;
 use causeway_api::text::{format_rough_duration, join_limited};
+use causeway_api::{CheckResult, LocationKind};
 use causeway_gateway_state::GatewayState;
 use causeway_gateway_state::telemetry::LostSidecar;
 use causeway_model::{ServiceName, SpiffeId, WorkloadId};
@@ -75,7 +75,7 @@ pub(crate) fn causes(state: &GatewayState) -> Vec<DiagnosedCause> {
             continue;
         }
         for service in catalog.services_of(identity) {
-            let mut at = local(&state.replica, "sidecar", workload);
+            let mut at = local(&state.replica, LocationKind::Sidecar, workload);
             (at.service, at.host) = (Some(service.name.to_string()), Some(host.clone()));
             causes.push(cause(Reason::LostSidecar, at, &detail, REMEDY));
             set_age(causes.last_mut(), Some(since.elapsed()));
@@ -87,6 +87,7 @@ pub(crate) fn causes(state: &GatewayState) -> Vec<DiagnosedCause> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use causeway_api::CheckState;
 
     fn lost(workload: u64, healthy: usize) -> LostSidecarInfo {
         LostSidecarInfo {
@@ -99,9 +100,9 @@ mod tests {
 
     #[test]
     fn a_lost_sidecar_is_a_warning_if_no_endpoint_is_left() {
-        assert_eq!(check(&[]).state, "ok");
+        assert_eq!(check(&[]).state, CheckState::Ok);
         let others = check(&[lost(1, 2)]);
-        assert_eq!(others.state, "ok");
+        assert_eq!(others.state, CheckState::Ok);
         assert!(
             others.seen.starts_with(
                 "1 in the last 10 minutes: workload 0000000000000001 of \
@@ -112,7 +113,7 @@ mod tests {
         );
         let without_endpoints = check(&[lost(1, 2), lost(2, 0)]);
         assert!(
-            without_endpoints.state == "warning"
+            without_endpoints.state == CheckState::Warning
                 && without_endpoints
                     .cause
                     .unwrap()

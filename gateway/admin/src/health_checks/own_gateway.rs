@@ -2,6 +2,7 @@
 
 use super::findings::{CheckFindings, local, set_age};
 use super::{Reason, certificates, company_ca, disk, host};
+use causeway_api::LocationKind;
 use causeway_api::diagnosis::CauseLocation;
 use causeway_gateway_state::{ClusterReplica, GatewayState};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -9,7 +10,7 @@ use std::time::{Instant, SystemTime};
 
 pub(crate) fn check(state: &GatewayState) -> CheckFindings {
     let mut found = CheckFindings::default();
-    let here = local(&state.replica, "gateway", state.replica.node.id());
+    let here = local(&state.replica, LocationKind::Gateway, state.replica.node.id());
     let now = Instant::now();
     let probe = state.status.disk.status();
     let writable = disk::writable(state.status.disk.dir(), &probe, now);

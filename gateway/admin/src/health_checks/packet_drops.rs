@@ -82,7 +82,7 @@ mod tests {
         let mut totals = ForwarderTotals { packets_in: 100_000, ..ForwarderTotals::default() };
         totals.drops[DropReason::NotReady as usize] = 5;
         let states = |totals: &ForwarderTotals| {
-            check(totals).into_iter().map(|c| (c.name, c.state)).collect::<Vec<_>>()
+            check(totals).into_iter().map(|c| (c.name, c.state.to_string())).collect::<Vec<_>>()
         };
         assert_eq!(states(&totals), [("drops".to_owned(), "ok".to_owned())]);
         totals.drops[DropReason::RateLimit as usize] = 100;

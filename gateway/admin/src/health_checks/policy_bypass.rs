@@ -40,12 +40,13 @@ pub(super) fn check(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use causeway_api::CheckState;
 
     #[test]
     fn a_service_whose_policy_can_be_bypassed_is_named() {
-        assert_eq!(check(&[], &[]).state, "ok");
+        assert_eq!(check(&[], &[]).state, CheckState::Ok);
         let found = check(&[(WorkloadId(7), "pay.shop".parse().unwrap())], &[]);
-        assert_eq!(found.state, "warning");
+        assert_eq!(found.state, CheckState::Warning);
         assert_eq!(
             found.seen,
             "access policies can be bypassed for: pay.shop of workload 0000000000000007"
@@ -58,6 +59,6 @@ mod tests {
         let open = [of(7, "db-headless.shop"), of(8, "web.shop")];
         let seen = check(&[of(7, "db.shop")], &open).seen;
         assert!(seen.ends_with("7 (also reached as db-headless.shop)"), "{seen}");
-        assert_eq!(check(&[], &open).state, "ok");
+        assert_eq!(check(&[], &open).state, CheckState::Ok);
     }
 }

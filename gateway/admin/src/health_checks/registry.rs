@@ -225,6 +225,7 @@ pub(super) fn voters(status: &RegistryStatus, health: &VoterHealth<'_>) -> Check
 mod tests {
     use super::*;
     use crate::handlers::tests::follower;
+    use causeway_api::CheckState;
     use causeway_store::LearnerLag;
 
     const RECOVER: &str = "causeway gateways recover --data-dir /data --yes";
@@ -241,7 +242,7 @@ mod tests {
     fn each_registry_problem_is_reported() {
         let none = silent(&[]);
         let state = |status: &RegistryStatus, current: &Result<(), ProposeError>| {
-            check(status, current, &voter_health(&none)).state
+            check(status, current, &voter_health(&none)).state.to_string()
         };
         let up_to_date = Ok(());
         assert_eq!(state(&follower(), &up_to_date), "ok");
@@ -267,7 +268,7 @@ mod tests {
             &up_to_date,
             &voter_health(&none),
         );
-        assert_eq!(far.state, "warning");
+        assert_eq!(far.state, CheckState::Warning);
         assert!(
             far.cause.as_ref().unwrap().starts_with(
                 "gateway 0000000000000003 is 257 changes behind the leader: it serves stale state"
@@ -285,7 +286,7 @@ mod tests {
             &lost,
             &voter_health(&gone),
         );
-        assert_eq!(check.state, "failed");
+        assert_eq!(check.state, CheckState::Failed);
         let fix = check.fix.unwrap();
         assert!(fix.contains(&format!("`{RECOVER}`")) && !fix.contains("gateways remove"), "{fix}");
         assert!(
@@ -310,18 +311,23 @@ mod tests {
             &lost,
             &voter_health(&one),
         );
-        assert!(check.state == "failed" && check.cause.unwrap().starts_with("no leader, although"));
+        assert!(
+            check.state == CheckState::Failed
+                && check.cause.unwrap().starts_with("no leader, although")
+        );
         let slow = Err(ProposeError::Timeout { cause: "the leader did not answer".into() });
         let check = super::check(&follower(), &slow, &voter_health(&one));
-        assert!(check.state == "failed" && check.cause.unwrap().contains("did not answer"));
+        assert!(
+            check.state == CheckState::Failed && check.cause.unwrap().contains("did not answer")
+        );
     }
 
     #[test]
     fn a_lagging_replica_reports_distance_and_duration() {
         let lag =
             |seconds| Some(ReplicaLag { revisions: 7, duration: Duration::from_secs(seconds) });
-        assert_eq!(replica(&follower(), None).state, "ok");
-        assert_eq!(replica(&follower(), lag(4)).state, "ok");
+        assert_eq!(replica(&follower(), None).state, CheckState::Ok);
+        assert_eq!(replica(&follower(), lag(4)).state, CheckState::Ok);
         let check = replica(&follower(), lag(30));
         assert_eq!(
             (check.state.as_str(), check.seen.as_str()),
@@ -336,7 +342,11 @@ mod tests {
             let gone = silent(gone);
             let check =
                 voters(&status, &VoterHealth { unresponsive: &gone, eligible, recover: RECOVER });
-            (check.state, check.cause.unwrap_or_default(), check.fix.unwrap_or_default())
+            (
+                check.state.to_string(),
+                check.cause.unwrap_or_default(),
+                check.fix.unwrap_or_default(),
+            )
         };
         assert_eq!(check_voters(3, &[], 3).0, "ok");
         assert_eq!(check_voters(5, &[], 5).0, "ok");

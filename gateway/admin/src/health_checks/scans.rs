@@ -4,8 +4,8 @@ use super::findings::{CheckFindings, cluster_wide, local, location};
 use super::{Reason, imports, service_health, unknown_names};
 use crate::name_check::NameChecker;
 use crate::traffic::ClusterDirectory;
-use causeway_api::ApiWarning;
 use causeway_api::diagnosis::CauseLocation;
+use causeway_api::{ApiWarning, LocationKind};
 use causeway_gateway_state::{GatewayState, LinkTable};
 use causeway_model::{ClusterId, ServiceName};
 use std::collections::HashSet;
@@ -53,7 +53,11 @@ fn check_imports(state: &GatewayState) -> CheckFindings {
     let excluded = if shared.is_empty() { Vec::new() } else { excluded_imports(state, &shared) };
     let mut found = CheckFindings::default();
     let definitions = imports::definitions(&excluded, scanned, all);
-    found.add(Reason::ServiceConflict, &cluster_wide(&state.replica, "cluster"), definitions);
+    found.add(
+        Reason::ServiceConflict,
+        &cluster_wide(&state.replica, LocationKind::Cluster),
+        definitions,
+    );
     found.checks.push(service_health::imported(&down));
     found.gaps.extend(down.gap());
     if scanned >= MAX_IMPORTS_SCANNED && scanned < all {
@@ -63,7 +67,7 @@ fn check_imports(state: &GatewayState) -> CheckFindings {
     }
     for one in down.each() {
         let Some(import) = one.first() else { continue };
-        let at = location("service", &import.name, &import.cluster);
+        let at = location(LocationKind::Service, &import.name, &import.cluster);
         found.add_part(Reason::NoEndpoints, &at, service_health::imported(&one));
     }
     found
@@ -140,11 +144,15 @@ fn broken_reference(
         kind == "Route" && path.contains(".backendRefs[") && !path.contains(".filters");
     let is_export_target = kind == "Export" && path.starts_with("spec.to[");
     if is_export_target || (is_backend && path.ends_with(".cluster")) {
-        return Some((Reason::UnlinkedCluster, location("cluster", &warning.name, &warning.name)));
+        return Some((
+            Reason::UnlinkedCluster,
+            location(LocationKind::Cluster, &warning.name, &warning.name),
+        ));
     }
     let catalog = is_backend.then(|| state.replica.catalog())?;
     let parent = catalog.route(&document.parse().ok()?)?.route.parent_refs.first()?;
     let service = Some(parent.name.to_string());
-    let at = CauseLocation { service, ..local(&state.replica, "service", &warning.name) };
+    let at =
+        CauseLocation { service, ..local(&state.replica, LocationKind::Service, &warning.name) };
     Some((Reason::RouteToUnknownService, at))
 }

@@ -139,6 +139,7 @@ pub(super) fn imported(down: &DownServices<DownImport>) -> CheckResult {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use causeway_api::CheckState;
 
     fn service(n: u64, health: Health) -> DownService {
         let identity = "spiffe://iad.mesh/ns/shop/sa/orders".parse().unwrap();
@@ -149,12 +150,12 @@ mod tests {
 
     #[test]
     fn a_service_without_a_healthy_endpoint_is_reported_with_the_cause() {
-        assert_eq!(local(&DownServices::default()).state, "ok");
+        assert_eq!(local(&DownServices::default()).state, CheckState::Ok);
         let mut down = DownServices::default();
         down.add(|| service(1, Health::Unhealthy));
         down.add(|| service(2, Health::Draining));
         let check = local(&down);
-        assert_eq!(check.state, "warning");
+        assert_eq!(check.state, CheckState::Warning);
         assert_eq!(
             check.seen,
             "s1.shop: 0 of 1 endpoints healthy; s2.shop: 0 of 1 endpoints healthy"
@@ -175,7 +176,7 @@ mod tests {
     #[test]
     fn an_imported_service_is_reported_with_its_cluster() {
         let mut down = DownServices::default();
-        assert_eq!(imported(&down).state, "ok");
+        assert_eq!(imported(&down).state, CheckState::Ok);
         down.add(|| DownImport {
             name: "inv.shop".parse().unwrap(),
             cluster: "phx".to_owned(),

@@ -2,9 +2,9 @@
 
 use super::Reason;
 use super::link_paths::{PARTIAL_PORTS_CAUSE, PARTIAL_PORTS_FIX, describe_path};
-use causeway_api::CheckResult;
 use causeway_api::check::{failed, ok, warning};
 use causeway_api::text::format_rough_duration;
+use causeway_api::{CheckResult, CheckState};
 use causeway_forwarder::PathStatus;
 use causeway_model::{GatewayFacts, GatewayRole, NodeId, Revision};
 use std::time::Duration;
@@ -101,7 +101,7 @@ pub(super) fn sibling(
     if path.drops_large_packets {
         let mut check = super::tcp_fallback::mtu_warning(name, seen, path);
         if !answers {
-            check.state = "failed".to_owned();
+            check.state = CheckState::Failed.into();
         }
         return (Reason::MtuTooSmall, check);
     }
@@ -234,15 +234,18 @@ mod tests {
     #[test]
     fn a_reporting_sibling_is_checked_by_its_ports() {
         let reporting = status(Some(300));
-        assert_eq!(sibling(&facts(), None, &reporting, SiblingMode::Active).state, "failed");
+        assert_eq!(
+            sibling(&facts(), None, &reporting, SiblingMode::Active).state,
+            CheckState::Failed
+        );
         let no_probes = sibling(&facts(), Some(&path(2, 0)), &reporting, SiblingMode::Active);
         assert!(
-            no_probes.state == "failed"
+            no_probes.state == CheckState::Failed
                 && no_probes.cause.unwrap().starts_with("it sends status reports but")
         );
         assert_eq!(
             sibling(&facts(), Some(&path(2, 1)), &reporting, SiblingMode::Active).state,
-            "warning"
+            CheckState::Warning
         );
         let healthy = sibling(&facts(), Some(&path(2, 2)), &reporting, SiblingMode::Active);
         assert_eq!(
@@ -255,7 +258,7 @@ mod tests {
     #[test]
     fn a_dead_gateway_is_reported_with_likely_causes() {
         let dead = sibling(&facts(), Some(&path(2, 0)), &status(Some(12_000)), SiblingMode::Active);
-        assert_eq!(dead.state, "failed");
+        assert_eq!(dead.state, CheckState::Failed);
         assert!(
             dead.seen.starts_with(
                 "no status report from gateway 0000000000000002 for 12 s; it last reported \
@@ -280,7 +283,7 @@ mod tests {
         let early = LastSiblingStatus { uptime: Duration::from_secs(1), ..status(None) };
         assert_eq!(
             sibling(&facts(), Some(&path(2, 2)), &early, SiblingMode::Active).state,
-            "ok",
+            CheckState::Ok,
             "it has not had its time yet"
         );
     }
@@ -290,7 +293,7 @@ mod tests {
         let control_plane_down =
             sibling(&facts(), Some(&path(2, 2)), &status(Some(9_000)), SiblingMode::Active);
         assert!(
-            control_plane_down.state == "failed"
+            control_plane_down.state == CheckState::Failed
                 && control_plane_down.cause.unwrap().starts_with("its forwarder is running, but")
         );
     }
@@ -302,7 +305,7 @@ mod tests {
         {
             let check =
                 sibling(&facts(), Some(&path(2, 0)), &status(liveness), SiblingMode::Drained);
-            assert!(check.state == "ok" && check.seen.ends_with(message), "{check:?}");
+            assert!(check.state == CheckState::Ok && check.seen.ends_with(message), "{check:?}");
         }
     }
 

@@ -101,12 +101,13 @@ pub(super) fn revocations(count: usize) -> CheckResult {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use causeway_api::CheckState;
 
     #[test]
     fn a_stalled_rotation_names_its_blockers() {
         let waits = [RotationBlocker::Members, RotationBlocker::Cluster("phx".into())];
-        assert_eq!(rotation(&[], None, 5_000).state, "ok");
-        assert_eq!(rotation(&waits, Some(4_400), 5_000).state, "ok", "it has its time");
+        assert_eq!(rotation(&[], None, 5_000).state, CheckState::Ok);
+        assert_eq!(rotation(&waits, Some(4_400), 5_000).state, CheckState::Ok, "it has its time");
         let check = rotation(&waits, Some(4_000), 5_000);
         assert_eq!(
             (check.state.as_str(), check.seen.as_str()),
@@ -118,23 +119,27 @@ mod tests {
             "{cause}"
         );
         let kept = rotation(&[RotationBlocker::Time(90_000)], Some(4_000), 50_000);
-        assert_eq!(kept.state, "ok", "a time that has to pass is no trouble");
+        assert_eq!(kept.state, CheckState::Ok, "a time that has to pass is no trouble");
         let renewals = rotation(
             &[RotationBlocker::Renewals, RotationBlocker::Time(90_000)],
             Some(4_000),
             50_000,
         );
-        assert!(renewals.state == "warning" && renewals.cause.unwrap().contains("older root"));
+        assert!(
+            renewals.state == CheckState::Warning && renewals.cause.unwrap().contains("older root")
+        );
     }
 
     #[test]
     fn an_expiring_root_is_reported_in_time() {
         let now = SystemTime::now();
         let day = Duration::from_secs(24 * 3600);
-        assert_eq!(root(None, now + 365 * day, now).state, "ok");
+        assert_eq!(root(None, now + 365 * day, now).state, CheckState::Ok);
         let near = root(None, now + 29 * day, now);
-        assert!(near.state == "warning" && near.fix.unwrap().contains("causeway ca rotate"));
-        assert_eq!(root(None, now - day, now).state, "failed");
+        assert!(
+            near.state == CheckState::Warning && near.fix.unwrap().contains("causeway ca rotate")
+        );
+        assert_eq!(root(None, now - day, now).state, CheckState::Failed);
         let theirs = root(Some("phx"), now + 2 * day, now);
         assert!(
             theirs.name == "root certificate of phx"
@@ -145,7 +150,7 @@ mod tests {
     #[test]
     fn revocations_near_the_limit_are_reported() {
         let most = Revocation::MAX_PER_DOMAIN - GATEWAY_REVOCATIONS;
-        let state = |count| revocations(count).state;
+        let state = |count| revocations(count).state.to_string();
         assert_eq!((state(0), state(most / 2)), ("ok".into(), "ok".into()));
         assert_eq!((state(most * 9 / 10), state(most)), ("warning".into(), "failed".into()));
     }

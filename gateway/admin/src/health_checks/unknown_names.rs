@@ -23,10 +23,11 @@ pub(super) fn check(unknown: &[(String, String)]) -> CheckResult {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use causeway_api::CheckState;
 
     #[test]
     fn unknown_names_are_reported_with_their_path() {
-        assert_eq!(check(&[]).state, "ok");
+        assert_eq!(check(&[]).state, CheckState::Ok);
         let unknown: Vec<_> =
             (0..20).map(|n| (format!("route r{n}.shop"), format!("cause {n}"))).collect();
         let found = check(&unknown);
@@ -36,6 +37,9 @@ mod tests {
             found.seen
         );
         assert!(found.seen.ends_with("; and 12 more"), "{}", found.seen);
-        assert!(found.state == "warning" && found.cause.unwrap().starts_with("cause 0; cause 1"));
+        assert!(
+            found.state == CheckState::Warning
+                && found.cause.unwrap().starts_with("cause 0; cause 1")
+        );
     }
 }

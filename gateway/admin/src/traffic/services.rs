@@ -4,6 +4,7 @@
 use super::names::ClusterDirectory;
 use super::offers::OfferIndex;
 use super::summary::summarize;
+use causeway_api::LinkState;
 use causeway_api::stats::{ClusterStats, ServiceStats};
 use causeway_api::text::join_limited;
 use causeway_gateway_state::GatewayState;
@@ -37,7 +38,7 @@ fn withdrawn_services(
     linked: &LinkedAnswers,
 ) -> BTreeMap<ServiceName, ClusterId> {
     let is_paused = |cluster: &ClusterId| {
-        matches!(linked.get(cluster), Some(Err(LinkQueryError::LinkNotUp("paused"))))
+        matches!(linked.get(cluster), Some(Err(LinkQueryError::LinkNotUp(LinkState::Paused))))
     };
     if !linked.keys().any(is_paused) {
         return BTreeMap::new();
@@ -57,7 +58,7 @@ impl ServiceTotals {
         let mut linked = LinkedAnswers::new();
         for link in state.replica.catalog().links() {
             match causeway_gateway_links::link_state(state, link).0 {
-                "up" => up.push(link.peer.id),
+                LinkState::Up => up.push(link.peer.id),
                 other => drop(linked.insert(link.peer.id, Err(LinkQueryError::LinkNotUp(other)))),
             }
         }
@@ -145,7 +146,10 @@ impl ServiceTotals {
     }
 
     fn is_unreachable(&self, cluster: ClusterId) -> bool {
-        matches!(self.linked.get(&cluster), Some(Err(LinkQueryError::LinkNotUp("down" | "paused"))))
+        matches!(
+            self.linked.get(&cluster),
+            Some(Err(LinkQueryError::LinkNotUp(LinkState::Down | LinkState::Paused)))
+        )
     }
 
     fn answers(&self) -> impl Iterator<Item = (ClusterId, &LinkedStats)> {

@@ -3,6 +3,7 @@
 use super::assignment::IngressAssignment;
 use super::backends::BackendIndex;
 use super::cache::IngressObjects;
+use super::condition_reason::ConditionReason;
 use super::listeners::{PlannedListener, UnmetReason, condition};
 use super::objects::{
     GatewayObject, KubeGatewayStatus, KubeReference, ListenerStatus, ServiceObject,
@@ -51,17 +52,26 @@ impl<'a> PlannedGateway<'a> {
         let is_chosen =
             |address: &Value| address.get("value").is_some() || address["type"] != "IPAddress";
         Some(if !spec.infrastructure["parametersRef"].is_null() {
-            ("InvalidParameters", "parametersRef is not supported: use the chart's values".into())
+            (
+                ConditionReason::InvalidParameters,
+                "parametersRef is not supported: use the chart's values".into(),
+            )
         } else if spec.addresses.iter().any(is_chosen) {
-            ("UnsupportedAddress", "choose the address with infrastructure.annotations".into())
+            (
+                ConditionReason::UnsupportedAddress,
+                "choose the address with infrastructure.annotations".into(),
+            )
         } else if self.listeners.iter().all(|listener| listener.rejection.is_some()) {
-            ("ListenersNotValid", "no listener is accepted: see their conditions".into())
+            (
+                ConditionReason::ListenersNotValid,
+                "no listener is accepted: see their conditions".into(),
+            )
         } else {
             let other = self
                 .service_type()
                 .filter(|kind| !["ClusterIP", "NodePort", "LoadBalancer"].contains(kind))?;
             (
-                "Invalid",
+                ConditionReason::Invalid,
                 format!("{SERVICE_TYPE} is {other:.64}: use ClusterIP, NodePort or LoadBalancer"),
             )
         })
@@ -76,7 +86,10 @@ impl<'a> PlannedGateway<'a> {
         let mut found: Vec<_> =
             self.listeners.iter().filter(|listener| listener.is_named_by(parent)).collect();
         if found.is_empty() {
-            return Err(("NoMatchingParent", "no listener has this sectionName and port".into()));
+            return Err((
+                ConditionReason::NoMatchingParent,
+                "no listener has this sectionName and port".into(),
+            ));
         }
         let kind = input.kind.kind;
         let namespace = &input.key.namespace;
@@ -87,12 +100,12 @@ impl<'a> PlannedGateway<'a> {
         if found.is_empty() {
             let message =
                 format!("no listener accepts {kind}s from {namespace}: check allowedRoutes");
-            return Err(("NotAllowedByListeners", message));
+            return Err((ConditionReason::NotAllowedByListeners, message));
         }
         found.retain(|listener| listener.shares_a_host(&input.route.hostnames));
         if found.is_empty() {
             return Err((
-                "NoMatchingListenerHostname",
+                ConditionReason::NoMatchingListenerHostname,
                 "no listener has one of its hostnames".into(),
             ));
         }
@@ -148,19 +161,29 @@ impl<'a> PlannedGateway<'a> {
         let service = objects.services.get(&self.workload);
         let missing_port = service.and_then(|service| self.missing_port(service));
         Some(match objects.deployments.get(&self.workload) {
-            _ if self.rejection().is_some() => ("Invalid", "the Gateway is not accepted".into()),
-            _ if !self.listeners.iter().any(PlannedListener::is_valid) => {
-                ("Invalid", "no listener is valid: see their conditions".into())
+            _ if self.rejection().is_some() => {
+                (ConditionReason::Invalid, "the Gateway is not accepted".into())
             }
-            None => ("Pending", format!("there is no Deployment {name} yet: see the events")),
-            Some(0) => ("Pending", format!("no pod of the Deployment {name} is ready")),
+            _ if !self.listeners.iter().any(PlannedListener::is_valid) => {
+                (ConditionReason::Invalid, "no listener is valid: see their conditions".into())
+            }
+            None => (
+                ConditionReason::Pending,
+                format!("there is no Deployment {name} yet: see the events"),
+            ),
+            Some(0) => {
+                (ConditionReason::Pending, format!("no pod of the Deployment {name} is ready"))
+            }
             _ if missing_port.is_some() => {
                 let port = missing_port?;
-                ("Pending", format!("the Service {name} has no port {port} yet: see the events"))
+                (
+                    ConditionReason::Pending,
+                    format!("the Service {name} has no port {port} yet: see the events"),
+                )
             }
             _ if service.is_some_and(|service| !service.addresses.is_empty()) => return None,
             _ => (
-                "AddressNotAssigned",
+                ConditionReason::AddressNotAssigned,
                 format!(
                     "the Service {name} has no address: without a load balancer, set the \
                      annotation {SERVICE_TYPE} to NodePort"
@@ -185,7 +208,7 @@ impl<'a> PlannedGateway<'a> {
                 "all Gateways together have {size} MiB of configuration, and the limit is {limit} \
                  MiB: no change takes effect until routes or listeners are deleted"
             );
-            ("NoResources", message)
+            (ConditionReason::NoResources, message)
         };
         let pending = excess.map(too_large).or_else(|| self.pending(objects));
         let rejection = self.rejection();
@@ -240,16 +263,14 @@ fn listener_conditions(
     pending: Option<&UnmetReason>,
 ) -> Vec<StatusCondition> {
     let programmed = match listener.is_valid() {
-        true => pending.map(|(_, message)| ("Pending", message.clone())),
-        false => Some(("Invalid", "see the other conditions".to_owned())),
+        true => pending.map(|(_, message)| (ConditionReason::Pending, message.clone())),
+        false => Some((ConditionReason::Invalid, "see the other conditions".to_owned())),
     };
-    let conflicted =
-        match listener.rejection.as_ref().filter(|rejection| rejection.0.ends_with("Conflict")) {
-            None => StatusCondition::unmet("Conflicted", "NoConflicts", ""),
-            some => {
-                StatusCondition { status: ConditionStatus::True, ..condition("Conflicted", some) }
-            }
-        };
+    let conflicted = match listener.rejection.as_ref().filter(|rejection| rejection.0.is_conflict())
+    {
+        None => StatusCondition::unmet("Conflicted", "NoConflicts", ""),
+        some => StatusCondition { status: ConditionStatus::True, ..condition("Conflicted", some) },
+    };
     vec![
         condition("Accepted", listener.rejection.as_ref()),
         condition("Programmed", programmed.as_ref()),

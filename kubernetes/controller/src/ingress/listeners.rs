@@ -1,6 +1,7 @@
 //! Validates the listeners of a Gateway, and decides which routes they accept.
 
 use super::cache::IngressObjects;
+use super::condition_reason::ConditionReason;
 use super::objects::{GATEWAY, KubeGatewaySpec, KubeListener, KubeReference};
 use crate::inventory::requirements;
 use crate::kinds::GATEWAY_API;
@@ -15,12 +16,12 @@ use std::sync::Arc;
 const TELEMETRY_PORT: u16 = 7446;
 
 /// The reason and message of a condition that is not met.
-pub(super) type UnmetReason = (&'static str, String);
+pub(super) type UnmetReason = (ConditionReason, String);
 
 /// The condition `name`, which is met unless there is a `problem`.
 pub(super) fn condition(name: &str, problem: Option<&UnmetReason>) -> StatusCondition {
     match problem {
-        Some((reason, message)) => StatusCondition::unmet(name, reason, message),
+        Some((reason, message)) => StatusCondition::unmet(name, reason.as_str(), message),
         None => StatusCondition::met(name, name),
     }
 }
@@ -80,7 +81,7 @@ impl<'a> PlannedListener<'a> {
         {
             let known = self.kinds.join(" or ");
             let message = format!("{} is not supported here: use {known}", reference.kind);
-            Some(("InvalidRouteKinds", message))
+            Some((ConditionReason::InvalidRouteKinds, message))
         } else {
             None
         };
@@ -117,7 +118,7 @@ impl<'a> PlannedListener<'a> {
         });
         match checked {
             Ok(all) => entry.certificates = all,
-            Err(why) => self.unresolved = Some(("InvalidCertificateRef", why)),
+            Err(why) => self.unresolved = Some((ConditionReason::InvalidCertificateRef, why)),
         }
         Ok(())
     }
@@ -164,9 +165,12 @@ fn protocol(spec: &KubeListener) -> Result<IngressProtocol, UnmetReason> {
         "HTTP" => Ok(IngressProtocol::Http),
         "HTTPS" => Ok(IngressProtocol::Https),
         "TLS" if spec.tls.mode == "Passthrough" => Ok(IngressProtocol::Passthrough),
-        "TLS" => Err(("UnsupportedValue", "TLS needs tls.mode Passthrough, or use HTTPS".into())),
+        "TLS" => Err((
+            ConditionReason::UnsupportedValue,
+            "TLS needs tls.mode Passthrough, or use HTTPS".into(),
+        )),
         other => Err((
-            "UnsupportedProtocol",
+            ConditionReason::UnsupportedProtocol,
             format!("{other} is not supported: use HTTP, HTTPS or TLS"),
         )),
     }
@@ -182,14 +186,17 @@ fn validate(
     if own == IngressProtocol::Passthrough && objects.undefined.contains("TLSRoute") {
         let message =
             "the cluster has no TLSRoute v1: install the CRDs of Gateway API 1.5 or later";
-        return Err(("UnsupportedProtocol", message.into()));
+        return Err((ConditionReason::UnsupportedProtocol, message.into()));
     }
     if port == TELEMETRY_PORT {
-        return Err(("PortUnavailable", format!("port {port} serves metrics: use another one")));
+        return Err((
+            ConditionReason::PortUnavailable,
+            format!("port {port} serves metrics: use another one"),
+        ));
     }
     if own == IngressProtocol::Https && !gateway.tls["frontend"].is_null() {
         return Err((
-            "UnsupportedValue",
+            ConditionReason::UnsupportedValue,
             "client certificates are not checked: remove tls.frontend".into(),
         ));
     }
@@ -199,16 +206,19 @@ fn validate(
         let (Ok(theirs), name) = (protocol(other), &other.name) else { continue };
         if (own == IngressProtocol::Http) != (theirs == IngressProtocol::Http) {
             return Err((
-                "ProtocolConflict",
+                ConditionReason::ProtocolConflict,
                 format!("{name} uses {} on port {port}", other.protocol),
             ));
         }
         if other.hostname == spec.hostname {
-            return Err(("HostnameConflict", format!("{name} has the same port and hostname")));
+            return Err((
+                ConditionReason::HostnameConflict,
+                format!("{name} has the same port and hostname"),
+            ));
         }
     }
     let host = spec.hostname.as_deref().map(str::parse::<HostPattern>).transpose();
-    let host = host.map_err(|error| ("UnsupportedValue", error.to_string()))?;
+    let host = host.map_err(|error| (ConditionReason::UnsupportedValue, error.to_string()))?;
     Ok(ListenerEntry { port, host, protocol: own, certificates: Vec::new() })
 }
 
@@ -226,14 +236,17 @@ fn secret(
         != Some(true)
     {
         let remedy = format!("create one in {namespace}, from kind Gateway in {own}");
-        return Err(("RefNotPermitted", format!("no ReferenceGrant allows {what}: {remedy}")));
+        return Err((
+            ConditionReason::RefNotPermitted,
+            format!("no ReferenceGrant allows {what}: {remedy}"),
+        ));
     }
     match objects.certificates.get(&key) {
         Some(pem) if group.is_empty() && kind == "Secret" => {
             Ok(pem.clone().map_err(|why| format!("{what}: {why}")))
         }
         _ => Err((
-            "InvalidCertificateRef",
+            ConditionReason::InvalidCertificateRef,
             format!("{what} must be a Secret of type kubernetes.io/tls"),
         )),
     }

@@ -2,6 +2,7 @@
 
 use super::backends::BackendIndex;
 use super::cache::IngressObjects;
+use super::condition_reason::ConditionReason;
 use super::gateways::{PlannedGateway, PlannedGateways};
 use super::listeners::condition;
 use super::objects::{CONTROLLER_NAME, GATEWAY, GATEWAY_CLASS, ROUTE_KINDS, field};
@@ -99,8 +100,9 @@ impl IngressPlan {
 
     fn accept_class(&mut self, class: &DynamicObject, now: &str) {
         let message = "parametersRef is not supported: use the chart's values";
-        let problem =
-            class.data["spec"].get("parametersRef").map(|_| ("InvalidParameters", message.into()));
+        let problem = class.data["spec"]
+            .get("parametersRef")
+            .map(|_| (ConditionReason::InvalidParameters, message.into()));
         let wanted = vec![condition("Accepted", problem.as_ref())];
         let conditions =
             merged(field(class, "/status/conditions"), wanted, class.metadata.generation, now);

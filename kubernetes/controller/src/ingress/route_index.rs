@@ -4,6 +4,7 @@
 use super::assignment::{IngressAssignment, RouteChange, UseCounts};
 use super::backends::{BackendIndex, BackendKey};
 use super::cache::{IngressObjects, RouteId};
+use super::condition_reason::ConditionReason;
 use super::gateways::PlannedGateways;
 use super::listeners::{UnmetReason, condition};
 use super::objects::{CONTROLLER_NAME, ROUTE_KINDS, RouteObject};
@@ -147,7 +148,8 @@ impl KnownRoute {
     /// `None` if `route` has it already.
     fn new_status(&self, route: &RouteObject, now: &str) -> Option<ObjectStatus> {
         let RouteTranslation { error, resolved_refs, .. } = &self.translation;
-        let invalid = error.as_ref().map(|why| ("UnsupportedValue", format!("{why:.2000}")));
+        let invalid =
+            error.as_ref().map(|why| (ConditionReason::UnsupportedValue, format!("{why:.2000}")));
         let wanted = self.verdicts.iter().filter_map(|(index, verdict)| {
             let accepted = condition("Accepted", verdict.as_ref().or(invalid.as_ref()));
             Some((&route.parents.get(*index)?.1, vec![accepted, resolved_refs.clone()]))

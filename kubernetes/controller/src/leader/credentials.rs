@@ -4,7 +4,9 @@
 use crate::reconcile::{LeaderContext, Reconcile, ReconcileError};
 use crate::secrets::SecretStore;
 use causeway_api::context::ContextFile;
-use causeway_api::{CaInfo, CreateCredentialRequest, CreatedCredential, CredentialInfo};
+use causeway_api::{
+    CaInfo, CreateCredentialRequest, CreatedCredential, CredentialInfo, CredentialState,
+};
 use http::Method;
 
 /// The roles, each with a Secret `PREFIX-ROLE`.
@@ -57,14 +59,20 @@ impl Reconcile for CredentialReconciler {
         let soon = causeway_runtime::clock::unix_now() + RENEW_BEFORE;
         for role in ROLES {
             let name = format!("kubernetes-{role}");
-            let known =
-                credentials.iter().find(|known| known.name == name && known.state == "valid");
+            let known = credentials
+                .iter()
+                .find(|known| known.name == name && known.state == CredentialState::Valid);
             let stored = secrets.get(role).await?;
             let stored = stored
                 .as_ref()
                 .and_then(|stored| std::str::from_utf8(stored.get(CONTEXT_KEY)?).ok());
-            let stored =
-                stored.and_then(|text| ContextFile::parse(CONTEXT_KEY.as_ref(), text).ok());
+            let stored = stored.and_then(|text| {
+                ContextFile::parse(CONTEXT_KEY.as_ref(), text)
+                    .inspect_err(|error| {
+                        tracing::debug!(reason = %error.reason(), "replacing a stored context");
+                    })
+                    .ok()
+            });
             // The credential contains the id of its record.
             let is_stored = known.is_some_and(|known| {
                 let matches_id = |id: &String| {

@@ -13,17 +13,45 @@ pub(crate) struct DeclaredService {
     /// Port numbers by name.
     pub(crate) port_names: BTreeMap<String, u16>,
     /// Why the Service is not reachable through the mesh, if it is not.
-    pub(crate) unavailable_reason: Option<&'static str>,
+    pub(crate) unavailable_reason: Option<UnavailableReason>,
     /// Whether it has the type ExternalName, which cannot be exported.
     pub(crate) is_external: bool,
 }
 
-const NOT_READY: &str = "no pod of this Service is ready yet";
+/// Why a Service is not reachable through the mesh.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum UnavailableReason {
+    NotReady,
+    NoSidecars,
+    Headless,
+    NoProxy,
+    ProxiesFull,
+}
+
+impl UnavailableReason {
+    /// The message for the status of its export.
+    pub(crate) fn message(self) -> &'static str {
+        match self {
+            Self::NotReady => "no pod of this Service is ready yet",
+            Self::NoSidecars => "its pods have no sidecars",
+            Self::Headless => {
+                "it is headless and its pods have no sidecars: add sidecars, or give it a clusterIP"
+            }
+            Self::NoProxy => {
+                "its pods have no sidecars, and there is no proxy: set proxy.replicas in the chart"
+            }
+            Self::ProxiesFull => {
+                "its pods have no sidecars, and all proxies are full: raise proxy.replicas in the \
+                 chart"
+            }
+        }
+    }
+}
 
 impl DeclaredService {
     /// Whether it has ready endpoints that only plaintext can reach.
     pub(crate) fn is_outside_mesh(&self) -> bool {
-        self.unavailable_reason.is_some_and(|reason| reason != NOT_READY)
+        self.unavailable_reason.is_some_and(|reason| reason != UnavailableReason::NotReady)
     }
 }
 
@@ -93,32 +121,24 @@ impl PodServices {
         })
     }
 
-    fn unavailable_reason(&self, key: &ObjectKey) -> Option<&'static str> {
+    fn unavailable_reason(&self, key: &ObjectKey) -> Option<UnavailableReason> {
         let is_ready = self.slices_of(key).flat_map(super::objects::SliceInfo::readiness).min();
         if is_ready != Some(EndpointReadiness::Ready) {
-            return Some(NOT_READY);
+            return Some(UnavailableReason::NotReady);
         }
         if self.meshed.contains(key) {
             return None;
         }
         if !self.exported.contains_key(key) {
-            return Some("its pods have no sidecars");
+            return Some(UnavailableReason::NoSidecars);
         }
         if self.served_by_proxy(key).is_none() {
-            return Some(
-                "it is headless and its pods have no sidecars: add sidecars, or give it a \
-                 clusterIP",
-            );
+            return Some(UnavailableReason::Headless);
         }
         if self.proxies.is_empty() {
-            return Some(
-                "its pods have no sidecars, and there is no proxy: set proxy.replicas in the chart",
-            );
+            return Some(UnavailableReason::NoProxy);
         }
         let is_served = self.shares().values().flatten().any(|served| served == key);
-        (!is_served).then_some(
-            "its pods have no sidecars, and all proxies are full: raise proxy.replicas in the \
-             chart",
-        )
+        (!is_served).then_some(UnavailableReason::ProxiesFull)
     }
 }

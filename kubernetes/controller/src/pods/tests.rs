@@ -217,7 +217,7 @@ fn services_are_declared_with_their_ports_and_availability() {
                 "{} {} {}",
                 key.name,
                 service.ports.join(","),
-                service.unavailable_reason.unwrap_or("callable")
+                service.unavailable_reason.map_or("callable", |reason| reason.message())
             )
         };
         pods.declared().map(|services| services.into_iter().map(line).collect())
@@ -264,7 +264,13 @@ fn manual_endpoints_are_exported_by_proxies() {
         ExportMetadata::default(),
     );
     let obstacle = |pods: &mut PodServices| {
-        pods.declared().unwrap().into_values().next().unwrap().unavailable_reason
+        pods.declared()
+            .unwrap()
+            .into_values()
+            .next()
+            .unwrap()
+            .unavailable_reason
+            .map(|reason| reason.message())
     };
     assert!(obstacle(&mut pods).unwrap().contains("there is no proxy"));
     let proxy = json!({ "uid": "proxy", "labels": { causeway_inject::SIDECAR: PROXY } });

@@ -57,7 +57,7 @@ impl ResourceReconciler {
     pub(super) fn unavailable_reason(&self, key: &ObjectKey) -> Option<String> {
         let services = self.services.as_ref()?;
         match services.get(key) {
-            Some(service) => service.unavailable_reason.map(str::to_owned),
+            Some(service) => service.unavailable_reason.map(|reason| reason.message().to_owned()),
             None => {
                 Some(format!("there is no Service {} in namespace {}", key.name, key.namespace))
             }

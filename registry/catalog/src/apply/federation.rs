@@ -1,6 +1,7 @@
 //! Membership in a federation: the roster, invitations and refusals.
 
 use crate::catalog::{CommandContext, CommandEffect, done};
+use crate::command::CommandName;
 use crate::persistent_map::PersistentMap;
 use crate::{
     AdmissionTerms, Catalog, CatalogEvent, CatalogLimit, CommandRefusal, EnterFederation,
@@ -311,14 +312,16 @@ fn check_labels_version(roster: &Roster, content: &Statement) -> Result<(), Comm
 fn audit_entry(roster: &Roster, content: &Statement) -> Option<(&'static str, String)> {
     let member = &roster.member(&content.subject())?.cluster.name;
     if matches!(content.body, StatementBody::Leave { .. }) {
-        return Some(("leave-federation", member.to_string()));
+        return Some((CommandName::LeaveFederation.as_str(), member.to_string()));
     }
     let subject = format!("{member} by {}", roster.member(&content.signer)?.cluster.name);
     Some(match content.decision()? {
-        MemberDecision::Admit { .. } => ("admit-member", subject),
-        MemberDecision::Relabel { labels, .. } => ("label-member", format!("{subject}: {labels}")),
-        MemberDecision::Promote => ("promote-member", subject),
-        MemberDecision::Demote { .. } => ("demote-member", subject),
-        MemberDecision::Remove { .. } => ("remove-member", subject),
+        MemberDecision::Admit { .. } => (CommandName::AdmitMember.as_str(), subject),
+        MemberDecision::Relabel { labels, .. } => {
+            (CommandName::LabelMember.as_str(), format!("{subject}: {labels}"))
+        }
+        MemberDecision::Promote => (CommandName::PromoteMember.as_str(), subject),
+        MemberDecision::Demote { .. } => (CommandName::DemoteMember.as_str(), subject),
+        MemberDecision::Remove { .. } => (CommandName::RemoveMember.as_str(), subject),
     })
 }

@@ -48,6 +48,7 @@ pub(super) fn check(finding: CheckBuilder, pods: &[Pod], kubectl: Kubectl<'_>) -
 mod tests {
     use super::*;
     use crate::kube::object::typed;
+    use causeway_api::CheckState;
     use serde_json::{Value, json};
 
     fn pod(ready: &str, container: &Value) -> Pod {
@@ -94,6 +95,6 @@ mod tests {
                  --previous"
             )
         );
-        assert_eq!(judged(&[]).state, "failed");
+        assert_eq!(judged(&[]).state, CheckState::Failed);
     }
 }

@@ -55,7 +55,8 @@ mod tests {
             (["a", "", ""], "b", Some("ok")),
             (["a", "a", "a"], "", None),
         ] {
-            let state = check(kubectl, &gateways.map(on), &[on(other)]).map(|found| found.state);
+            let state = check(kubectl, &gateways.map(on), &[on(other)])
+                .map(|found| found.state.to_string());
             assert_eq!(state.as_deref(), expected, "{gateways:?}");
         }
     }

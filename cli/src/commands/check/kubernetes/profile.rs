@@ -127,6 +127,7 @@ fn listed(names: impl Iterator<Item = String>) -> Option<String> {
 mod tests {
     use super::*;
     use crate::kube::object::typed;
+    use causeway_api::CheckState;
 
     const DEFAULT: &[&str] = &["--profile=default"];
     const PRODUCTION: &[&str] = &["--profile=production", "--network-policies=enforce"];
@@ -151,8 +152,9 @@ mod tests {
         };
         let own =
             json!({ "spec": { "containers": [{ "name": "controller", "args": controller }] } });
-        let found =
-            check(&[typed(&own)], &objects).into_iter().filter(|found| found.state == "warning");
+        let found = check(&[typed(&own)], &objects)
+            .into_iter()
+            .filter(|found| found.state == CheckState::Warning);
         found.map(|found| found.seen).collect()
     }
 

@@ -1,11 +1,9 @@
 //! Resolves credential IDs in audit entries to names. Stored entries are never rewritten.
 
 use crate::authorize::SHARED_NAME;
-use causeway_catalog::{Catalog, TokenKind};
+use causeway_catalog::{Catalog, CommandName, TokenKind};
 use std::collections::BTreeMap;
 
-/// Command of the entries that record a new credential's ID and holder.
-const CREATE_COMMAND: &str = "create-credential";
 /// Name of the shared credential in entries written by earlier releases.
 const LEGACY_SHARED_NAME: &str = "operator";
 
@@ -14,7 +12,9 @@ pub(super) struct CredentialNames(BTreeMap<String, String>);
 
 impl CredentialNames {
     pub(super) fn from_catalog(catalog: &Catalog) -> Self {
-        let created = catalog.audit().filter(|entry| entry.command == CREATE_COMMAND);
+        let created = catalog.audit().filter(|entry| {
+            CommandName::from_text(&entry.command) == Some(CommandName::CreateCredential)
+        });
         let mut names: BTreeMap<String, String> = created
             .filter_map(|entry| parse_subject(&entry.subject))
             .map(|(id, name, _)| (id.to_owned(), name.to_owned()))
@@ -28,13 +28,14 @@ impl CredentialNames {
 
     /// Formats the subject of `command` for display.
     pub(super) fn subject(&self, command: &str, subject: &str) -> String {
-        if command == CREATE_COMMAND
+        let command = CommandName::from_text(command);
+        if command == Some(CommandName::CreateCredential)
             && let Some((id, name, role)) = parse_subject(subject)
         {
             return format!("{id} for {name} with the role {role}");
         }
         match self.0.get(subject) {
-            Some(name) if command == "revoke-token" => {
+            Some(name) if command == Some(CommandName::RevokeToken) => {
                 format!("{subject}, the credential of {name}")
             }
             _ => subject.to_owned(),

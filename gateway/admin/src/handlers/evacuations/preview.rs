@@ -2,7 +2,7 @@
 
 use super::MAX_NAMES;
 use causeway_api::text::{join_limited, pluralize};
-use causeway_api::{ApiWarning, EvacuatedService, EvacuationPreview};
+use causeway_api::{ApiWarning, EvacuatedService, EvacuationEffect, EvacuationPreview};
 use causeway_gateway_state::GatewayState;
 use causeway_gateway_state::evacuation::{
     FleetObservation, ServicePlacement, locate_services, observe_fleet,
@@ -28,7 +28,8 @@ pub(super) async fn build(state: &GatewayState, scope: &EvacuationScope) -> Evac
     let mut services: Vec<_> =
         places.iter().map(|(name, place)| describe(state, name, place, &observed)).collect();
     services.sort_by(|a, b| {
-        let moves = (a.effect == "moves").cmp(&(b.effect == "moves"));
+        let moves =
+            (a.effect == EvacuationEffect::Moves).cmp(&(b.effect == EvacuationEffect::Moves));
         moves.then(b.calls_per_second.total_cmp(&a.calls_per_second))
     });
     EvacuationPreview {
@@ -90,15 +91,15 @@ fn describe(
         notes.push(format!("from {}: {note}", join_limited(callers, MAX_NAMES, ", ")));
     }
     let effect = match moves {
-        false => "stays",
-        true if notes.is_empty() => "moves",
-        true => "partly",
+        false => EvacuationEffect::Stays,
+        true if notes.is_empty() => EvacuationEffect::Moves,
+        true => EvacuationEffect::Partly,
     };
     let load = observed.load.get(name);
     let rate = |count: Option<u64>| count.unwrap_or(0) as f64 / f64::from(observed.seconds);
     EvacuatedService {
         service: name.to_string(),
-        effect: effect.to_owned(),
+        effect: effect.into(),
         endpoints: place.inside,
         other_endpoints: place.replacements,
         destinations: place.destinations.iter().map(ToString::to_string).collect(),

@@ -2,7 +2,8 @@
 
 use super::view::{OfferContext, endpoint, service_to_api};
 use causeway_api::{
-    EndpointInfo, ExcludedOffer, OfferDetail, PathGateway, ServiceDetail, ServiceLink, ServiceVip,
+    EndpointInfo, ExcludedOffer, OfferDetail, OfferOrigin, PathGateway, ServiceDetail, ServiceLink,
+    ServiceVip,
 };
 use causeway_catalog::{Catalog, LinkRecord};
 use causeway_forwarder::PathStatus;
@@ -25,7 +26,7 @@ pub(super) async fn detail(state: &GatewayState, name: &ServiceName) -> Option<S
             service_to_api(&merged.view, &OfferContext::new(own, catalog, sources, &merged.view));
         let left_out: Vec<ExcludedOffer> =
             merged.conflicts.iter().map(|conflict| left_out(catalog, conflict)).collect();
-        let endpoints: Vec<EndpointInfo> =
+        let endpoints: Vec<(Health, EndpointInfo)> =
             sources.presence.endpoints(name).filter_map(|row| local_endpoint(row, name)).collect();
         (catalog.revision(), shown, left_out, endpoints)
     };
@@ -35,21 +36,22 @@ pub(super) async fn detail(state: &GatewayState, name: &ServiceName) -> Option<S
     if service.offers.is_empty() && left_out.is_empty() {
         return None;
     }
-    endpoints.sort_by(|a, b| {
-        (a.health != "healthy", &a.zone, &a.workload).cmp(&(
-            b.health != "healthy",
+    endpoints.sort_by(|(a_health, a), (b_health, b)| {
+        (*a_health != Health::Healthy, &a.zone, &a.workload).cmp(&(
+            *b_health != Health::Healthy,
             &b.zone,
             &b.workload,
         ))
     });
-    endpoints.truncate(MAX_ENDPOINTS);
+    let mut endpoints: Vec<EndpointInfo> =
+        endpoints.into_iter().take(MAX_ENDPOINTS).map(|(_, endpoint)| endpoint).collect();
     let catalog = state.replica.catalog();
     let paths = state.forwarder.paths();
     let vips = vips(&state.replica, &catalog, name);
     let offers = service.offers.into_iter().map(|mut offer| {
         let link = catalog.links().find(|link| link.peer.name.as_str() == offer.cluster);
         if let Some(link) = link
-            && offer.origin != "local"
+            && offer.origin != OfferOrigin::Local
         {
             let across = |facts: &GatewayFacts| {
                 gateway(facts, &facts.link_addrs, Some(link.peer.id), None, &paths)
@@ -105,15 +107,15 @@ fn left_out(catalog: &Catalog, conflict: &OfferConflict) -> ExcludedOffer {
 }
 
 /// Converts an endpoint of this cluster.
-fn local_endpoint(row: &WorkloadRow, name: &ServiceName) -> Option<EndpointInfo> {
+fn local_endpoint(row: &WorkloadRow, name: &ServiceName) -> Option<(Health, EndpointInfo)> {
     let health: Health = row.service(name)?.health;
-    Some(endpoint(row.workload, &row.locality, health, row.weight.clamp(1, 1000)))
+    Some((health, endpoint(row.workload, &row.locality, health, row.weight.clamp(1, 1000))))
 }
 
 fn link_to_api(gateway_state: &GatewayState, link: &LinkRecord) -> ServiceLink {
     let (state, stale_for) = links::link_state(gateway_state, link);
     ServiceLink {
-        state: state.to_string(),
+        state: state.into(),
         stale_for: stale_for.map(|silent| silent.as_secs()),
         established_at: link.established_at,
     }

@@ -71,7 +71,7 @@ impl ServiceFilter {
             && self.cluster.as_ref().is_none_or(|cluster| cluster.as_str() == offer.cluster)
             && self.health.is_none_or(|health| health == health_of(offer))
             && (!self.stale || offer.stale_for.is_some())
-            && self.origin.is_none_or(|origin| origin_label(origin) == offer.origin)
+            && self.origin.is_none_or(|origin| offer.origin == origin)
             && self
                 .port
                 .as_ref()
@@ -104,14 +104,6 @@ fn health_of(offer: &OfferInfo) -> OfferHealth {
         (_, 0) => OfferHealth::None,
         (0, _) => OfferHealth::Unhealthy,
         _ => OfferHealth::Healthy,
-    }
-}
-
-/// Returns the value used in [`OfferInfo::origin`].
-pub(super) fn origin_label(origin: OfferOrigin) -> &'static str {
-    match origin {
-        OfferOrigin::Local => "local",
-        OfferOrigin::Imported => "imported",
     }
 }
 

@@ -1,6 +1,6 @@
 //! Converts services to their admin API form.
 
-use causeway_api::{EndpointInfo, OfferInfo, ServiceInfo};
+use causeway_api::{EndpointInfo, OfferInfo, OfferOrigin, ServiceInfo};
 use causeway_catalog::Catalog;
 use causeway_documents::target_clusters;
 use causeway_gateway_state::{ClusterReplica, GatewayState, OfferSources, ServiceViews};
@@ -90,7 +90,7 @@ fn offer(offered: &Offered, context: &OfferContext) -> OfferInfo {
         ports: offered.ports.iter().map(|port| port.to_string()).collect(),
         healthy: offered.healthy,
         total: offered.total,
-        origin: if local { "local" } else { "imported" }.to_owned(),
+        origin: if local { OfferOrigin::Local } else { OfferOrigin::Imported }.into(),
         exported_to: if local { context.exported_to.clone() } else { Vec::new() },
         identities: offered.identities.iter().map(ToString::to_string).collect(),
         stale_for: offered.stale_for.map(u64::from),

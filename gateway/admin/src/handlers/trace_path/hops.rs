@@ -2,6 +2,7 @@
 
 use crate::traffic::{ClusterDirectory, caller_name, path_to_api};
 use causeway_api::paths::{ClusterPath, PathHop};
+use causeway_api::{HopKind, LinkState};
 use causeway_gateway_links as links;
 use causeway_gateway_state::telemetry::link_queries::{LinkConnection, LinkQueryError};
 use causeway_gateway_state::telemetry::trace_call;
@@ -88,7 +89,7 @@ fn client(
     status: Option<&SidecarStatus>,
 ) -> PathHop {
     PathHop {
-        kind: "client".into(),
+        kind: HopKind::Client.into(),
         name: format!("{} ({})", caller_name(&caller.identity), caller.workload),
         cluster: replica.node.cluster().name.to_string(),
         identity: Some(caller.identity.to_string()),
@@ -106,7 +107,7 @@ fn local_gateway(
     let node = replica.node.id();
     let cluster = replica.node.cluster();
     PathHop {
-        kind: "gateway".into(),
+        kind: HopKind::Gateway.into(),
         name: siblings.gateway_name(node).map_or_else(|| node.to_string(), |name| name.to_string()),
         cluster: cluster.name.to_string(),
         rtt_us: caller.and_then(|status| status.gateway_rtt_us),
@@ -135,7 +136,7 @@ fn linked_gateway(
     let node = link.map(|link| link.node).or(path.map(|path| path.node));
     let relayed_rtt = || u32::try_from(connection?.rtt().as_micros()).ok();
     PathHop {
-        kind: "gateway".into(),
+        kind: HopKind::Gateway.into(),
         name: node.map_or_else(|| "none reachable".into(), |node| node.to_string()),
         cluster: cluster.name.to_string(),
         rtt_us: path.and_then(|path| path.srtt_us).or_else(relayed_rtt),
@@ -144,9 +145,9 @@ fn linked_gateway(
         identity: connection.and_then(|c| Some(peer_identity(c).ok()?.to_string())),
         certificate_expires_at: connection
             .and_then(|connection| not_after(&peer_chain(connection)?).ok().map(unix_secs)),
-        decision: (condition == Some("up"))
+        decision: (condition == Some(LinkState::Up))
             .then(|| format!("forwards: the service is exported to this cluster{through}")),
-        problem: condition.filter(|condition| *condition != "up").map(|condition| {
+        problem: condition.filter(|condition| *condition != LinkState::Up).map(|condition| {
             format!("the link is {condition}: run `causeway link show {}`", cluster.name)
         }),
     }
@@ -154,7 +155,7 @@ fn linked_gateway(
 
 /// The server's sidecar. Without an answer from its cluster, only the imported health is known.
 fn server(offer: &Offer, trace: &Result<CallTrace, String>) -> PathHop {
-    let kind = "server".into();
+    let kind = HopKind::Server.into();
     let cluster = offer.cluster.name.to_string();
     let mut hop = PathHop { kind, cluster, name: "unknown".into(), ..PathHop::default() };
     let trace = match trace {
@@ -186,8 +187,8 @@ fn server(offer: &Offer, trace: &Result<CallTrace, String>) -> PathHop {
 fn flag_expired_certificate(hop: &mut PathHop) {
     // a connection between gateways outlives the certificate that it was opened with
     let is_expired = hop.certificate_expires_at.is_some_and(|at| at < unix_now());
-    match hop.kind.as_str() {
-        "gateway" if is_expired => hop.certificate_expires_at = None,
+    match hop.kind.known() {
+        Some(HopKind::Gateway) if is_expired => hop.certificate_expires_at = None,
         _ if is_expired => {
             hop.problem
                 .get_or_insert("its certificate has expired: run `causeway diagnose`".into());

@@ -1,6 +1,7 @@
 //! The findings of the founder `c1` about other members.
 
 use super::*;
+use causeway_api::CheckState;
 use causeway_catalog::{
     Command, CommandBody, EnterFederation, InitCluster, RecordStatements, RefuseMember, Roster,
     RosterChange, StatementCause, VerifiedStatement,
@@ -114,7 +115,7 @@ fn findings(catalog: &Catalog) -> CheckFindings {
 #[track_caller]
 fn assert_healthy(catalog: &Catalog) {
     let found = findings(catalog);
-    assert!(matches!(&found.checks[..], [only] if only.state == "ok"), "{found:?}");
+    assert!(matches!(&found.checks[..], [only] if only.state == CheckState::Ok), "{found:?}");
 }
 
 /// Checks that there is one cause, and that it is about `c3`.

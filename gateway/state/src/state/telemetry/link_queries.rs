@@ -1,5 +1,6 @@
 //! Asks the gateways of linked clusters about the services that they export.
 
+use causeway_api::LinkState;
 use causeway_forwarder::Forwarder;
 use causeway_model::{ClusterId, NodeId, ServiceName};
 use causeway_runtime::Tasks;
@@ -28,7 +29,7 @@ const MAX_CACHED: usize = 4096;
 pub enum LinkQueryError {
     /// The link is in this state.
     #[error("the link is {0}")]
-    LinkNotUp(&'static str),
+    LinkNotUp(LinkState),
     /// The link has no connection.
     #[error("none of its gateways is connected")]
     Unreachable,
@@ -199,9 +200,22 @@ async fn fresh_answer(mut answers: StatsReceiver, deadline: Instant) -> StatsAns
 impl LinkConnection {
     /// Sends `question` on a new stream.
     pub async fn open(&self, question: &LinkQuery) -> Option<(FrameWriter, FrameReader)> {
-        let (send, receive) = self.connection.open_bi().await.ok()?;
+        let (send, receive) = self
+            .connection
+            .open_bi()
+            .await
+            .inspect_err(|error| {
+                tracing::debug!(%error, "cannot query a linked cluster");
+            })
+            .ok()?;
         let mut writer = FrameWriter::new(send);
-        writer.send(question).await.ok()?;
+        writer
+            .send(question)
+            .await
+            .inspect_err(|error| {
+                tracing::debug!(%error, "cannot query a linked cluster");
+            })
+            .ok()?;
         Some((writer, FrameReader::new(receive)))
     }
 
@@ -217,7 +231,11 @@ impl LinkConnection {
                     return Err(LinkQueryError::Refused(bounded_text(&refusal.message)));
                 }
                 Ok(Some(_)) => return Err(LinkQueryError::Unsupported),
-                Ok(None) | Err(_) => return Err(LinkQueryError::Timeout),
+                Ok(None) => return Err(LinkQueryError::Timeout),
+                Err(error) => {
+                    tracing::debug!(%error, "cannot read an answer");
+                    return Err(LinkQueryError::Timeout);
+                }
             }
         }
         Ok(Arc::new(LinkedStats::join(pages)))
@@ -225,7 +243,16 @@ impl LinkConnection {
 
     /// Sends `question` and reads the answer.
     pub async fn ask(&self, question: LinkQuery) -> Result<LinkQuery, LinkQueryError> {
-        let answer = async { self.open(&question).await?.1.next().await.ok()? };
+        let answer = async {
+            let (_writer, mut reader) = self.open(&question).await?;
+            reader
+                .next()
+                .await
+                .inspect_err(|error| {
+                    tracing::debug!(%error, "cannot read an answer");
+                })
+                .ok()?
+        };
         match tokio::time::timeout(TIMEOUT, answer).await.ok().flatten() {
             Some(LinkQuery::Refused(refusal)) => {
                 Err(LinkQueryError::Refused(bounded_text(&refusal.message)))

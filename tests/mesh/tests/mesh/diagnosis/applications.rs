@@ -22,7 +22,7 @@ fn unreliable_application(is_faulty: Arc<AtomicBool>, requests: Arc<AtomicU64>) 
             if is_faulty && number % 100 == 5 {
                 std::thread::sleep(Duration::from_secs(1));
             }
-            let status = if is_faulty && number % 10 == 0 { 500 } else { 200 };
+            let status = if is_faulty && number.is_multiple_of(10) { 500 } else { 200 };
             stream.write_all(
                 format!("HTTP/1.1 {status} X\r\nContent-Length: 0\r\n\r\n").as_bytes(),
             )?;

@@ -1,5 +1,6 @@
 use super::*;
 use crate::kube::object::typed;
+use causeway_api::CheckState;
 use serde_json::{Value, json};
 
 const KUBECTL: Kubectl<'static> = Kubectl { context: "phx", namespace: "causeway-system" };
@@ -99,15 +100,18 @@ fn a_broken_webhook_is_reported_before_suggesting_a_restart() {
     let pods = [pod("shop", "d", &json!({}))];
     let check = |trial| judged(&pods, "2026-01-01T00:00:00Z", trial);
     let silent = check(InjectionDryRun::NotInjected);
-    assert_eq!(silent.state, "failed");
+    assert_eq!(silent.state, CheckState::Failed);
     assert!(silent.fix.unwrap().contains("TCP port 7450"), "the configuration is complete");
     let refused = check(InjectionDryRun::Refused("container app runs as user 1337".to_owned()));
     assert!(refused.cause.unwrap().ends_with("would be refused: container app runs as user 1337"));
-    assert_eq!(check(InjectionDryRun::WebhookUnreachable("timeout".to_owned())).state, "failed");
+    assert_eq!(
+        check(InjectionDryRun::WebhookUnreachable("timeout".to_owned())).state,
+        CheckState::Failed
+    );
     let unknown = check(InjectionDryRun::Inconclusive(
         "you do not have permission to create pods there".to_owned(),
     ));
-    assert_eq!(unknown.state, "warning");
+    assert_eq!(unknown.state, CheckState::Warning);
     assert!(unknown.cause.unwrap().ends_with(
         "cannot test whether new pods get a sidecar: you do not have permission to create pods \
          there"

@@ -1,6 +1,7 @@
 //! Errors and warnings for invalid documents and unknown names.
 
 use super::*;
+use causeway_api::CheckState;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn apply_and_check_warn_about_unknown_names() {
@@ -22,7 +23,7 @@ async fn apply_and_check_warn_about_unknown_names() {
         checks.into_iter().find(|check| check.name == "names").unwrap()
     };
     let check = names().await;
-    assert_eq!(check.state, "warning");
+    assert_eq!(check.state, CheckState::Warning);
     assert_eq!(check.seen, "1 possibly wrong: accesspolicy callers.shop, spec.service");
     // Names defined in the same request count as existing.
     let mirrored = json!({
@@ -32,7 +33,7 @@ async fn apply_and_check_warn_about_unknown_names() {
     let done =
         applied(&fixture, &[policy("orders.shop"), doc("Route", "canary.shop", mirrored)]).await;
     assert!(done.iter().all(|document| document.warnings.is_empty()), "{done:?}");
-    assert_eq!(names().await.state, "ok");
+    assert_eq!(names().await.state, CheckState::Ok);
     // The revocation of a removed gateway causes no warning.
     let domain = &fixture.state.replica.node.cluster().trust_domain;
     let gone = causeway_model::SpiffeId::gateway(domain, causeway_model::NodeId(9));
@@ -46,7 +47,7 @@ async fn apply_and_check_warn_about_unknown_names() {
         .wait_applied(made.revision, std::time::Duration::from_secs(5))
         .await
         .unwrap();
-    assert_eq!(names().await.state, "ok");
+    assert_eq!(names().await.state, CheckState::Ok);
     fixture.stop().await;
 }
 
