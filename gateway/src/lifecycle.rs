@@ -10,8 +10,8 @@ use causeway_gateway_links as links;
 use causeway_gateway_state::config::GatewayConfig;
 use causeway_gateway_state::node::LocalNode;
 use causeway_gateway_state::{
-    ClusterPeers, ClusterReplica, GatewayCollector, GatewayState, ca_renewal, ca_rotation, disk,
-    seal_rotation, spawn_tasks,
+    ClusterPeers, ClusterReplica, GatewayCollector, GatewayState, ca_renewal, ca_rotation,
+    defaults, disk, seal_rotation, spawn_tasks,
 };
 use causeway_identity::{ClientAuth, server_config};
 use causeway_model::GatewayRole;
@@ -55,7 +55,9 @@ pub struct Gateway {
 /// Runs a gateway until it receives a shutdown signal.
 pub fn run(config: GatewayConfig) -> Result<(), GatewayError> {
     init_logs(config.log.as_deref(), config.log_format)?;
-    let _ = causeway_runtime::limits::raise_nofile();
+    if let Err(error) = causeway_runtime::limits::raise_nofile() {
+        tracing::debug!(%error, "cannot raise the limit of open files");
+    }
     let mut signal = std::pin::pin!(shutdown_signal()?);
     let runtime = control_runtime(2).map_err(GatewayError::Runtime)?;
     let drain = config.drain;
@@ -156,6 +158,7 @@ impl Gateway {
     ) -> Result<Self, GatewayError> {
         let state = &self.state;
         let tasks = &state.tasks;
+        Box::pin(defaults::apply_at_start(&state.replica)).await;
         tasks.spawn_critical("control server", server::run(state.clone(), peers.clone()));
         tasks.spawn_critical(
             "gateways of the cluster",
@@ -185,6 +188,7 @@ impl Gateway {
         wait_for_registry(&state.replica, &state.tasks).await?;
         if state.replica.node.role() == GatewayRole::Gateway {
             start_signing(state, peers).await;
+            tasks.spawn("defaults", follow_defaults(state.clone()));
         }
         tasks.spawn("own facts", publish_facts(state.clone(), peers.clone()));
         tasks.spawn("own name", publish_name(state.clone(), peers.clone()));
@@ -381,7 +385,9 @@ async fn publish_facts(state: GatewayState, peers: ClusterPeers) {
                     .map(drop)
                     .map_err(|error| error.to_string())
             }
-            GatewayRole::Forwarder => peers.publish_facts(&facts).await,
+            GatewayRole::Forwarder => {
+                peers.publish_facts(&facts).await.map_err(|error| error.to_string())
+            }
         };
         if let Err(cause) = outcome
             && !std::mem::replace(&mut warned, true)
@@ -396,6 +402,11 @@ async fn publish_facts(state: GatewayState, peers: ClusterPeers) {
             () = stop.cancelled() => return,
         }
     }
+}
+
+async fn follow_defaults(state: GatewayState) {
+    let follow = Box::pin(defaults::run(state.replica.clone()));
+    state.tasks.token().run_until_cancelled(follow).await;
 }
 
 /// Sends this gateway's name to siblings as they connect.

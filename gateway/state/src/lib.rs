@@ -8,6 +8,7 @@ pub mod attestor_cache;
 pub mod ca_renewal;
 pub mod ca_rotation;
 pub mod config;
+pub mod defaults;
 pub mod disk;
 mod dry_runs;
 pub mod instance_watch;
@@ -28,7 +29,7 @@ pub mod transit_router;
 mod workload_id;
 
 pub use request_error::{REGISTRY_NOT_RECEIVED, RequestError, refusal};
-pub use sibling_connections::{ClusterPeers, exchange};
+pub use sibling_connections::{ClusterPeers, PublishFactsError, exchange};
 pub use state::{
     AttachmentGuard, CatalogPart, ChangeFeed, ChangeTopic, ChangedServices, ClusterReplica,
     ConnectionLimitError, ControlConnections, DescriptionMap, GatewayCollector, GatewayState,

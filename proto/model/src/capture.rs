@@ -26,13 +26,18 @@ pub enum CaptureMode {
     Listen,
 }
 
-impl FromStr for CaptureMode {
-    type Err = String;
+/// A text that names no [`CaptureMode`].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("unknown capture mode {0:?}: use redirect, vip or listen")]
+pub struct CaptureModeError(String);
 
-    fn from_str(s: &str) -> Result<Self, String> {
+impl FromStr for CaptureMode {
+    type Err = CaptureModeError;
+
+    fn from_str(s: &str) -> Result<Self, Self::Err> {
         let found = [Self::Redirect, Self::Vip, Self::Listen]
             .into_iter()
             .find(|mode| mode.to_string() == s);
-        found.ok_or_else(|| format!("unknown capture mode {s:?}: use redirect, vip or listen"))
+        found.ok_or_else(|| CaptureModeError(s.to_owned()))
     }
 }

@@ -90,23 +90,38 @@ impl AccessLogRules {
     }
 }
 
+/// Why a text is not valid [`AccessLogRules`].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AccessLogRulesError {
+    /// A rule has an invalid selector or share.
+    #[error("{}", RULE_SYNTAX)]
+    Syntax,
+    /// There are too many rules.
+    #[error("expected at most {} rules", MAX_SAMPLING_RULES)]
+    TooMany,
+    /// A rule follows one that matches every line.
+    #[error("the first rule that matches applies, so put all last")]
+    Unreachable,
+}
+
 impl FromStr for AccessLogRules {
-    type Err = String;
+    type Err = AccessLogRulesError;
 
     #[expect(clippy::cast_possible_truncation, reason = "the share is from 0 to 1")]
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
         let rule = |rule: &str| {
             let (selector, share) = rule.split_once('=')?;
             let share = share.trim().parse::<f64>().ok().filter(|s| (0.0..=1.0).contains(s))?;
             let share = (share * f64::from(Self::ALL)).round() as u32;
             Some((LineSelector::parse(selector.trim())?, share))
         };
-        let rules: Vec<_> = text.split(',').map(rule).collect::<Option<_>>().ok_or(RULE_SYNTAX)?;
+        let rules: Vec<_> =
+            text.split(',').map(rule).collect::<Option<_>>().ok_or(AccessLogRulesError::Syntax)?;
         if rules.len() > MAX_SAMPLING_RULES {
-            return Err(format!("expected at most {MAX_SAMPLING_RULES} rules"));
+            return Err(AccessLogRulesError::TooMany);
         }
         if rules.iter().rev().skip(1).any(|(selector, _)| *selector == LineSelector::All) {
-            return Err("the first rule that matches applies, so put all last".to_owned());
+            return Err(AccessLogRulesError::Unreachable);
         }
         Ok(Self { text: text.to_owned(), rules })
     }

@@ -86,12 +86,20 @@ pub struct IpFamilies {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DnsZoneName(pub Name);
 
-impl FromStr for DnsZoneName {
-    type Err = String;
+/// A text that is not a [`DnsZoneName`].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{text:?} is not a valid DNS zone: {cause}")]
+pub struct DnsZoneError {
+    text: String,
+    cause: String,
+}
 
-    fn from_str(s: &str) -> Result<Self, String> {
+impl FromStr for DnsZoneName {
+    type Err = DnsZoneError;
+
+    fn from_str(s: &str) -> Result<Self, Self::Err> {
         let mut name = Name::from_ascii(s)
-            .map_err(|error| format!("{s:?} is not a valid DNS zone: {error}"))?;
+            .map_err(|error| DnsZoneError { text: s.to_owned(), cause: error.to_string() })?;
         name.set_fqdn(true);
         Ok(Self(name))
     }

@@ -21,9 +21,11 @@ mod spec;
 mod validation;
 mod workers;
 
-pub use access_log::{AccessLogConfig, AccessLogFormat, AccessLogRules};
+pub use access_log::{AccessLogConfig, AccessLogFormat, AccessLogRules, AccessLogRulesError};
 pub use balance::BalanceConfig;
-pub use capture::{AddressSource, CaptureSpec, DnsZoneName, IpFamilies, OutsidePolicy};
+pub use capture::{
+    AddressSource, CaptureSpec, DnsZoneError, DnsZoneName, IpFamilies, OutsidePolicy,
+};
 pub use description::sanitize_description;
 pub use health::{HealthCheck, HealthCheckKind, HealthCheckSettings, StartHealth, StatusRange};
 pub use inbound::{

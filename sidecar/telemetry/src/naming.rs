@@ -15,14 +15,19 @@ pub enum MetricsNaming {
     Istio,
 }
 
-impl FromStr for MetricsNaming {
-    type Err = String;
+/// A text that names no [`MetricsNaming`].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("unknown metrics naming {0:?}: use causeway or istio")]
+pub struct MetricsNamingError(String);
 
-    fn from_str(text: &str) -> Result<Self, String> {
+impl FromStr for MetricsNaming {
+    type Err = MetricsNamingError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
         match text {
             "causeway" => Ok(Self::Causeway),
             "istio" => Ok(Self::Istio),
-            _ => Err(format!("unknown metrics naming {text:?}: use causeway or istio")),
+            _ => Err(MetricsNamingError(text.to_owned())),
         }
     }
 }

@@ -29,14 +29,19 @@ pub enum OperatorRole {
     Admin,
 }
 
-impl FromStr for OperatorRole {
-    type Err = String;
+/// A text that names no [`OperatorRole`].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("invalid role {0:?}: use viewer, operator or admin")]
+pub struct OperatorRoleError(String);
 
-    fn from_str(text: &str) -> Result<Self, String> {
+impl FromStr for OperatorRole {
+    type Err = OperatorRoleError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
         let role = [Self::Viewer, Self::Operator, Self::Admin]
             .into_iter()
             .find(|role| role.to_string() == text);
-        role.ok_or_else(|| format!("invalid role {text:?}: use viewer, operator or admin"))
+        role.ok_or_else(|| OperatorRoleError(text.to_owned()))
     }
 }
 

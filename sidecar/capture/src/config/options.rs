@@ -368,7 +368,7 @@ impl CaptureFlagParser<'_> {
         for text in texts {
             match PortRanges::parse_range(text) {
                 Ok(range) => ranges.push(range),
-                Err(problem) => self.reject(flag, Some(text), &problem),
+                Err(problem) => self.reject(flag, Some(text), &problem.to_string()),
             }
         }
         ranges.into_iter().collect()
@@ -387,7 +387,7 @@ impl CaptureFlagParser<'_> {
                 (Ok(_), _) => {
                     self.reject("--served-port", Some(text), "write PORT, PORT/tcp or PORT/udp")
                 }
-                (Err(problem), _) => self.reject("--served-port", Some(text), &problem),
+                (Err(problem), _) => self.reject("--served-port", Some(text), &problem.to_string()),
             }
         }
         (tcp.into_iter().collect(), udp.into_iter().collect())

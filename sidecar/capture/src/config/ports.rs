@@ -10,20 +10,28 @@ pub struct PortRanges {
     ranges: Vec<RangeInclusive<u16>>,
 }
 
+/// Why a text is not a port or a range of ports.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum PortRangeError {
+    /// A port is missing or out of range.
+    #[error("write a port from 1 to 65535, or a range such as 8000-8010")]
+    Port,
+    /// The first port is higher than the second.
+    #[error("the range ends before it begins: write {1}-{0}")]
+    Reversed(u16, u16),
+}
+
 impl PortRanges {
     /// Parses `8080` or `8000-8010`.
-    ///
-    /// # Errors
-    /// A message with the expected format.
-    pub fn parse_range(text: &str) -> Result<RangeInclusive<u16>, String> {
-        let rule = || "write a port from 1 to 65535, or a range such as 8000-8010".to_owned();
-        let port =
-            |text: &str| text.trim().parse::<u16>().ok().filter(|&port| port != 0).ok_or_else(rule);
+    pub fn parse_range(text: &str) -> Result<RangeInclusive<u16>, PortRangeError> {
+        let port = |text: &str| {
+            text.trim().parse::<u16>().ok().filter(|&port| port != 0).ok_or(PortRangeError::Port)
+        };
         let (first, last) = text.split_once('-').unwrap_or((text, text));
         let first = port(first)?;
         let last = port(last)?;
         if first > last {
-            return Err(format!("the range ends before it begins: write {last}-{first}"));
+            return Err(PortRangeError::Reversed(first, last));
         }
         Ok(first..=last)
     }
