@@ -105,17 +105,17 @@ pub(super) fn table(all: &[EgressDestination]) -> TextTable {
         "FAILED",
         "LAST",
     ]);
-    for it in all {
-        let caller = format!("{}.{}", it.account, it.namespace);
-        let last = output::duration(it.idle_seconds) + " ago";
+    for destination in all {
+        let caller = format!("{}.{}", destination.account, destination.namespace);
+        let last = output::duration(destination.idle_seconds) + " ago";
         table.row([
             &caller,
-            &it.host,
-            &it.port,
-            &it.connections,
-            &it.refused,
-            &it.would_refuse,
-            &it.failed,
+            &destination.host,
+            &destination.port,
+            &destination.connections,
+            &destination.refused,
+            &destination.would_refuse,
+            &destination.failed,
             &last,
         ]);
     }

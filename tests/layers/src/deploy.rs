@@ -39,7 +39,8 @@ impl Unit {
             let whole = std::mem::take(&mut pending) + line;
             if let Some(name) = whole.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
                 section = name.to_owned();
-            } else if let Some((key, value)) = whole.split_once('=').filter(|_| !section.is_empty())
+            } else if let Some((key, value)) = whole.split_once('=')
+                && !section.is_empty()
             {
                 let key = (section.clone(), key.trim().to_owned());
                 unit.settings.entry(key).or_default().push(value.trim().to_owned());

@@ -98,7 +98,8 @@ fn users_and_groups_exist_and_are_not_root() {
         let group = unit.values("Service", "Group");
         assert_eq!((user.len(), group.len()), (1, 1), "{name} names its user and its group");
         let dynamic = unit.values("Service", "DynamicUser") == ["yes"];
-        for value in group.iter().chain(user.iter().filter(|_| !dynamic)) {
+        let static_user = if dynamic { None } else { user.first() };
+        for value in group.iter().chain(static_user) {
             assert!(
                 value != "root" && made.contains(value),
                 "{value} of {name} is not in sysusers.d"

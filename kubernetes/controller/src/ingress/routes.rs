@@ -111,7 +111,9 @@ impl RouteInput<'_> {
             entries,
             error,
             resolved_refs: match resolved.unresolved.backend {
-                Some(it) => StatusCondition::unmet("ResolvedRefs", &it.reason, &it.message),
+                Some(problem) => {
+                    StatusCondition::unmet("ResolvedRefs", &problem.reason, &problem.message)
+                }
                 None => StatusCondition::met("ResolvedRefs", "ResolvedRefs"),
             },
             backends: backends.take(),

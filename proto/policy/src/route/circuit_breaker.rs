@@ -1,6 +1,7 @@
 //! The circuit breaker state machine.
 
 use super::sliding_window::SlidingWindow;
+use causeway_model::Backoff;
 use causeway_model::route::{CircuitBreaker, SuccessRate};
 use std::time::{Duration, Instant};
 
@@ -155,8 +156,8 @@ impl Breaker {
     }
 
     fn open(&mut self, now: Instant) -> BreakerTransition {
-        let time =
-            self.open_for.saturating_mul((1 << self.open_count.min(16)).min(MAX_OPEN_FACTOR));
+        let longest = self.open_for.saturating_mul(MAX_OPEN_FACTOR);
+        let time = Backoff::new(self.open_for, longest).delay_after(self.open_count);
         self.state = BreakerState::Open { until: now.checked_add(time).unwrap_or(now) };
         (self.generation, self.open_count) =
             (self.generation + 1, self.open_count.saturating_add(1));
@@ -194,39 +195,39 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    fn breaker(settings: serde_json::Value, now: Instant) -> Breaker {
+    fn new_breaker(settings: serde_json::Value, now: Instant) -> Breaker {
         Breaker::new(&serde_json::from_value(settings).unwrap(), now)
     }
 
     /// Returns a breaker in the named state, and a permit. The breaker opens for 5 s after two
     /// errors and closes after two probes.
     fn in_state(name: &str, now: Instant) -> (Breaker, BreakerPermit) {
-        let mut it = breaker(
+        let mut breaker = new_breaker(
             json!({ "consecutiveErrors": 2, "probes": 2, "openFor": "5s" }),
             now - 10 * SECOND,
         );
-        let permit = it.admit(now).unwrap();
+        let permit = breaker.admit(now).unwrap();
         if name == "closed" {
-            return (it, permit);
+            return (breaker, permit);
         }
-        it.record_result(permit, Failure, now - 10 * SECOND);
+        breaker.record_result(permit, Failure, now - 10 * SECOND);
         if name == "failing" {
-            return (it, permit);
+            return (breaker, permit);
         }
         let opened = if name == "open" { now - 4 * SECOND } else { now - 5 * SECOND };
-        assert_eq!(it.record_result(permit, Failure, opened), Some(BreakerTransition::Opened));
+        assert_eq!(breaker.record_result(permit, Failure, opened), Some(BreakerTransition::Opened));
         if name == "open" || name == "due" {
-            return (it, permit);
+            return (breaker, permit);
         }
-        let probe = it.admit(now).unwrap();
+        let probe = breaker.admit(now).unwrap();
         if name == "probed" {
-            it.record_result(probe, Success, now);
+            breaker.record_result(probe, Success, now);
         }
-        (it, probe)
+        (breaker, probe)
     }
 
-    fn state(it: &Breaker, now: Instant) -> String {
-        match &it.state {
+    fn state(breaker: &Breaker, now: Instant) -> String {
+        match &breaker.state {
             BreakerState::Closed { errors, .. } => format!("closed {errors}"),
             BreakerState::Open { until } => {
                 format!("open {}", until.saturating_duration_since(now).as_secs())
@@ -253,14 +254,14 @@ mod tests {
         for (name, expected) in rows {
             for (event, expected) in expected.into_iter().enumerate() {
                 let now = Instant::now();
-                let (mut it, permit) = in_state(name, now);
+                let (mut breaker, permit) = in_state(name, now);
                 match event {
-                    0 => drop(it.admit(now)),
-                    1 => drop(it.record_result(permit, Success, now)),
-                    2 => drop(it.record_result(permit, Failure, now)),
-                    _ => it.record_cancel(permit),
+                    0 => drop(breaker.admit(now)),
+                    1 => drop(breaker.record_result(permit, Success, now)),
+                    2 => drop(breaker.record_result(permit, Failure, now)),
+                    _ => breaker.record_cancel(permit),
                 }
-                assert_eq!(state(&it, now), expected, "{name}, event {event}");
+                assert_eq!(state(&breaker, now), expected, "{name}, event {event}");
             }
         }
     }
@@ -268,37 +269,41 @@ mod tests {
     #[test]
     fn it_opens_longer_each_time_and_closes_after_its_probes() {
         let mut now = Instant::now();
-        let mut it = breaker(json!({ "consecutiveErrors": 1, "probes": 3, "openFor": "1s" }), now);
+        let mut breaker =
+            new_breaker(json!({ "consecutiveErrors": 1, "probes": 3, "openFor": "1s" }), now);
         for seconds in [1, 2, 4, 8, 16, 16] {
-            let permit = it.admit(now).unwrap();
-            assert_eq!(it.record_result(permit, Failure, now), Some(BreakerTransition::Opened));
-            assert_eq!(it.admit(now), Err(seconds * SECOND));
+            let permit = breaker.admit(now).unwrap();
+            assert_eq!(
+                breaker.record_result(permit, Failure, now),
+                Some(BreakerTransition::Opened)
+            );
+            assert_eq!(breaker.admit(now), Err(seconds * SECOND));
             now += seconds * SECOND;
         }
         for last in [false, false, true] {
-            let probe = it.admit(now).unwrap();
-            assert_eq!(it.admit(now), Err(SECOND), "one probe at a time");
+            let probe = breaker.admit(now).unwrap();
+            assert_eq!(breaker.admit(now), Err(SECOND), "one probe at a time");
             assert_eq!(
-                it.record_result(probe, Success, now),
+                breaker.record_result(probe, Success, now),
                 last.then_some(BreakerTransition::Closed)
             );
         }
-        assert!(it.is_closed());
-        let permit = it.admit(now).unwrap();
-        it.record_result(permit, Failure, now);
-        assert_eq!(it.admit(now), Err(SECOND), "the times begin anew");
+        assert!(breaker.is_closed());
+        let permit = breaker.admit(now).unwrap();
+        breaker.record_result(permit, Failure, now);
+        assert_eq!(breaker.admit(now), Err(SECOND), "the times begin anew");
     }
 
     #[test]
     fn a_hanging_probe_is_replaced_and_its_result_ignored() {
         let now = Instant::now();
-        let (mut it, hanging) = in_state("probing", now);
-        let second = it.admit(now + 5 * SECOND).unwrap();
-        assert_eq!(it.record_result(hanging, Failure, now + 5 * SECOND), None);
-        assert_eq!(it.record_result(second, Success, now + 5 * SECOND), None);
-        let third = it.admit(now + 5 * SECOND).unwrap();
+        let (mut breaker, hanging) = in_state("probing", now);
+        let second = breaker.admit(now + 5 * SECOND).unwrap();
+        assert_eq!(breaker.record_result(hanging, Failure, now + 5 * SECOND), None);
+        assert_eq!(breaker.record_result(second, Success, now + 5 * SECOND), None);
+        let third = breaker.admit(now + 5 * SECOND).unwrap();
         assert_eq!(
-            it.record_result(third, Success, now + 5 * SECOND),
+            breaker.record_result(third, Success, now + 5 * SECOND),
             Some(BreakerTransition::Closed)
         );
     }
@@ -308,11 +313,12 @@ mod tests {
         let start = Instant::now();
         let rate = json!({ "successRate": { "percent": 80, "window": "10s", "minRequests": 20 } });
         let opens_at = |share: u32, pause: Duration| {
-            let mut it = breaker(rate.clone(), start);
+            let mut breaker = new_breaker(rate.clone(), start);
             (1..=200).find(|count| {
                 let now = start + pause * *count;
-                let permit = it.admit(now).unwrap();
-                it.record_result(permit, if count % share != 0 { Success } else { Failure }, now)
+                let permit = breaker.admit(now).unwrap();
+                breaker
+                    .record_result(permit, if count % share != 0 { Success } else { Failure }, now)
                     .is_some()
             })
         };

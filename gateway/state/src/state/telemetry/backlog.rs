@@ -25,15 +25,15 @@ pub(super) enum QueuedStatistics {
 impl QueuedStatistics {
     fn bytes(&self) -> usize {
         let content = match self {
-            Self::Rows(it) => it.report.rows.iter().map(|row| row_bytes(&row.counts)).sum(),
+            Self::Rows(own) => own.report.rows.iter().map(|row| row_bytes(&row.counts)).sum(),
             Self::Details(AttributedReport { report, .. }) => {
                 let peers = report.peers.iter().map(|peer| ENTRY_BYTES + peer.host.len());
                 let groups =
                     report.groups.iter().map(|group| group.name.len() + row_bytes(&group.counts));
                 peers.chain(groups).sum::<usize>()
             }
-            Self::RelayedRows(it) | Self::RelayedDetails(it) => {
-                it.reports.iter().map(|report| size_of_val(report) + report.len()).sum()
+            Self::RelayedRows(relayed) | Self::RelayedDetails(relayed) => {
+                relayed.reports.iter().map(|report| size_of_val(report) + report.len()).sum()
             }
         };
         ENTRY_BYTES + content
