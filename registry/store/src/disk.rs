@@ -3,8 +3,8 @@
 //! tables.
 
 mod check;
+mod copy_on_write;
 mod file;
-mod overlay;
 
 pub(crate) use check::DatabaseContents;
 pub(crate) use file::path_in;

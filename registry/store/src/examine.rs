@@ -166,8 +166,8 @@ fn check_against_audit(
     Some(DatabaseError::damaged(RecordKind::Snapshot.name(), cause))
 }
 
-/// Whether this node is the only voter. Its whole log is then committed, even if the lazily written
-/// commit mark is behind.
+/// Whether this node is the only voter. Its whole log is then committed, even if the commit
+/// mark is behind.
 fn is_sole_voter(found: &DatabaseContents, newest: Option<&RaftMembership>) -> bool {
     let Some(owner) = found.owner else { return false };
     let alone = |members: &RaftMembership| members.voter_ids().eq([owner.node.0]);

@@ -6,6 +6,7 @@
 //!
 //! # Guarantees
 //! - A change that [`Registry::propose`] reports as committed is on disk on a majority of voters.
+//! - A node never restarts with a catalog older than one that it has published.
 //! - The outcome of a change that times out is *unknown*.
 //! - [`Registry::catalog`] is committed but may be stale; [`Registry::current`] is up to date.
 //! - Corrupt or foreign files are refused with an error that names the file.

@@ -107,13 +107,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(write.await?)
     }
 
-    /// Not synced: the mark only limits how much is applied at startup before a leader is known,
-    /// and an older value is still correct.
+    /// Synced before the entries are applied. A node that restarts without a quorum serves the log
+    /// up to this mark, and must not go back behind what it has served.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         let Some(committed) = committed.map(EntryId::from) else { return Ok(()) };
-        let write = self
-            .disk
-            .write_lazily(move |transaction| put(transaction, RecordKind::Committed, &committed));
+        let write =
+            self.disk.write(move |transaction| put(transaction, RecordKind::Committed, &committed));
         Ok(write.await?)
     }
 

@@ -2,6 +2,7 @@
 //! in `members` and `transfer`, and incoming calls in `serve`.
 
 mod command_support;
+mod commit_propagation;
 mod elections;
 mod leader_requests;
 mod leadership_check;
@@ -240,8 +241,12 @@ impl Registry {
     /// # Errors
     /// See [`ProposeError`], which documents when the outcome is unknown.
     pub async fn propose(&self, command: Command) -> Result<CommittedChange, ProposeError> {
-        match self.execute_on_leader(LeaderRequest::Propose(command), REQUEST_TIMEOUT).await? {
-            LeaderReply::Proposed(proposed) => Ok(proposed),
+        let reply = self.execute_on_leader(LeaderRequest::Propose(command), REQUEST_TIMEOUT).await;
+        match reply.inspect_err(|error| tracing::debug!(%error, "a proposal failed"))? {
+            LeaderReply::Proposed(proposed) => {
+                tracing::debug!(revision = %proposed.revision, "committed a change");
+                Ok(proposed)
+            }
             _ => Err(ProposeError::failed("unexpected reply from the leader")),
         }
     }
@@ -299,7 +304,10 @@ impl Registry {
         if matches!(reached, Ok(Ok(_))) {
             return Ok(());
         }
-        Err(ReplicaLagError { wanted: revision, applied: *self.inner.replica.applied().borrow() })
+        let error =
+            ReplicaLagError { wanted: revision, applied: *self.inner.replica.applied().borrow() };
+        tracing::debug!(%error, "stopped waiting for this replica");
+        Err(error)
     }
 
     /// This node's status.

@@ -2,6 +2,7 @@
 
 mod announce;
 mod backup;
+mod commit_mark;
 mod conformance;
 mod crash;
 mod damage;
