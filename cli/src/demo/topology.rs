@@ -100,7 +100,7 @@ impl DemoGateway {
         args.extend(strings(&["--data-dir", &data, "--listen", &overlay, "--admin", &admin]));
         // Limit threads: on a large machine most would be idle.
         args.extend(strings(&["--telemetry", &telemetry, "--threads", "2", "--drain", "2s"]));
-        args.extend(strings(&["--name", &self.name()]));
+        args.extend(strings(&["--name", &self.name(), "--defaults", "0.3"]));
         if !self.is_voter() {
             args.extend(strings(&["--context", &self.context()]));
         }
@@ -256,7 +256,7 @@ mod tests {
             first,
             "gateway --cluster iad --region us-ashburn-1 --zone AD-1 --data-dir /d/iad-1 --listen \
              127.0.11.1:7443 --admin 127.0.11.1:7444 --telemetry 127.0.11.1:7445 --threads 2 \
-             --drain 2s --name iad-1"
+             --drain 2s --name iad-1 --defaults 0.3"
         );
         let second = IAD_2.args(dir, Some("cwj1_x")).join(" ");
         assert!(second.ends_with("--context iad-2 --join cwj1_x"), "{second}");

@@ -177,7 +177,7 @@ async fn write_presence(
     let hello = PeerHello {
         version: VersionInfo::current(),
         node: state.replica.node.id(),
-        commands: CommandBody::announced(),
+        commands: CommandBody::announced_with(state.replica.node.defaults_setting()),
     };
     let mut next = Some(PeerMessage::from(hello));
     let mut status = tokio::time::interval(STATUS_INTERVAL);
@@ -190,8 +190,9 @@ async fn write_presence(
     let mut draining = Some(Box::pin(state.drain.started()));
     loop {
         if let Some(message) = next.take()
-            && writer.send(&message).await.is_err()
+            && let Err(error) = writer.send(&message).await
         {
+            tracing::debug!(remote = %connection.remote_address(), %error, "cannot send presence");
             return;
         }
         next = tokio::select! {

@@ -216,6 +216,25 @@ mod tests {
     }
 
     #[test]
+    fn defaults_need_no_quotes_and_unknown_ones_are_explained() {
+        let check = |value: &str| {
+            check_text(&format!(
+                "cluster = 'iad'\nregion = 'r'\nzone = 'z'\ndata-dir = 'd'\n\
+                 listen = '127.0.0.1:1'\ndefaults = {value}"
+            ))
+        };
+        for value in ["0.3", "'0.3'", "0.2"] {
+            assert_eq!(check(value), Ok(()));
+        }
+        for value in ["0.4", "0.30", "'0.3.0'", "true"] {
+            let error = check(value).unwrap_err().to_string();
+            for part in ["defaults", value, r#"expected "0.2" or "0.3""#] {
+                assert!(error.contains(part), "{error}");
+            }
+        }
+    }
+
+    #[test]
     fn all_flag_and_file_errors_are_reported_together() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("gateway.toml");

@@ -33,7 +33,8 @@ use causeway_identity::{
     BundleStore, ClusterCa, IdentityError, KeyPair, Svid, SvidSource, TrustBundle,
 };
 use causeway_model::{
-    ClusterFacts, GatewayFacts, GatewayName, GatewayRole, HostPort, Locality, NodeId, SpiffeId,
+    ClusterFacts, Defaults, GatewayFacts, GatewayName, GatewayRole, HostPort, Locality, NodeId,
+    SpiffeId,
 };
 use causeway_transport::TransportSettings;
 use recover_command::recover_command;
@@ -185,6 +186,7 @@ struct Inner {
     seal: SealKeyStore,
     ca_files: Option<CaFiles>,
     ca_settings: CaSettings,
+    defaults_setting: Defaults,
     files: GatewayDataDir,
     incarnation: u64,
     listen: Vec<SocketAddr>,
@@ -254,6 +256,7 @@ impl LocalNode {
             seal: files.seal_store(seal_key_file.as_deref(), seal),
             ca_files,
             ca_settings: config.ca.clone(),
+            defaults_setting: config.defaults,
             files,
             file,
             incarnation,
@@ -380,6 +383,11 @@ impl LocalNode {
     /// The files with the cluster's intermediate CA, if any are configured.
     pub fn ca_files(&self) -> Option<&CaFiles> {
         self.0.ca_files.as_ref()
+    }
+
+    /// This gateway's `defaults` setting. Behavior follows the cluster's value in the catalog.
+    pub fn defaults_setting(&self) -> Defaults {
+        self.0.defaults_setting
     }
 
     pub(crate) fn ca_settings(&self) -> &CaSettings {

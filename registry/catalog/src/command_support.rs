@@ -1,6 +1,7 @@
 //! Decides whether the members of a registry can all read a command.
 
-use causeway_model::NodeId;
+use crate::defaults::ANNOUNCED_NUMBER;
+use causeway_model::{Defaults, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -46,6 +47,12 @@ impl CommandSupport {
     /// Whether `node` has announced its commands, and `number` is not among them.
     pub fn lacks(&self, node: NodeId, number: u16) -> bool {
         self.0.get(&node).is_some_and(|commands| !commands.contains(&number))
+    }
+
+    /// The `defaults` setting that `node` announced last. An older release has the default.
+    pub fn defaults(&self, node: NodeId) -> Option<Defaults> {
+        let is_set = self.0.get(&node)?.contains(&ANNOUNCED_NUMBER);
+        Some(if is_set { Defaults::V0_3 } else { Defaults::V0_2 })
     }
 
     /// Judges the command `number`, given the other `members` and how long each has not responded.

@@ -29,9 +29,9 @@ mod lineage;
 mod link_map;
 mod persistent_map;
 mod query;
-mod rebase;
 mod record;
 mod refusal;
+mod restore;
 mod secret;
 #[cfg(test)]
 mod tests;

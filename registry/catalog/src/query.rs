@@ -1,5 +1,6 @@
 //! Catalog queries. Results reflect [`Catalog::revision`] and are ordered by name or ID.
 
+use crate::defaults;
 use crate::persistent_map::PersistentMap;
 use crate::{
     AuditEntry, Catalog, ClusterState, CommandRefusal, ExportRecord, InviteId, InviteRecord,
@@ -61,8 +62,8 @@ impl Catalog {
     }
 
     /// This cluster's revocations.
-    pub fn revoked(&self) -> impl ExactSizeIterator<Item = &RevocationRecord> {
-        self.revoked.values()
+    pub fn revoked(&self) -> impl Iterator<Item = &RevocationRecord> {
+        self.revoked.values().filter(|revoked| revoked.revocation.subject != defaults::MARKER)
     }
 
     /// All services.

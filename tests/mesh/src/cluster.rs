@@ -241,6 +241,16 @@ impl Gateway {
         self.mesh = self.mesh.with_binary(binary);
     }
 
+    /// Sets or removes a flag for its next start.
+    pub fn set_flag(&mut self, flag: &str, value: Option<&str>) {
+        if let Some(place) = self.args.iter().position(|arg| arg == flag) {
+            self.args.drain(place..place + 2);
+        }
+        if let Some(value) = value {
+            self.args.extend([flag.to_owned(), value.to_owned()]);
+        }
+    }
+
     /// Starts it again with the same arguments, after it was killed.
     pub fn restart(&mut self) {
         let name = self.process.name().to_owned();

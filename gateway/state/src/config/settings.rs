@@ -3,7 +3,9 @@
 use super::admin_name::AdminName;
 use super::advertised_addr::AdvertisedAddr;
 use super::ca::CaSettings;
-use causeway_model::{ClusterId, ClusterName, GatewayName, GatewayRole, IpNetwork, TrustDomain};
+use causeway_model::{
+    ClusterId, ClusterName, Defaults, GatewayName, GatewayRole, IpNetwork, TrustDomain,
+};
 use causeway_otlp::OtlpConfig;
 use causeway_runtime::config::setting::{
     duration, inline, list, optional, path, secret, secs, table, value,
@@ -67,6 +69,9 @@ settings! {
         /// gateway (stores the registry and signs certificates) or forwarder (only forwards
         /// packets).
         pub role: GatewayRole = value("ROLE", GatewayRole::Gateway).heading("Settings"),
+        /// The release whose default behavior the cluster uses: 0.2, or 0.3 for new clusters. It
+        /// applies once all gateways have the same value. `causeway check` lists what would change.
+        pub defaults: Defaults = value("RELEASE", Defaults::V0_2).omit_default(),
         /// A file with the key that seals the CA key: 64 hexadecimal digits, the same on every
         /// gateway. A rotation adds a line [default: generated in the data directory].
         pub seal_key_file: Option<PathBuf> = path("FILE"),

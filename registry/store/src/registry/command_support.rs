@@ -8,7 +8,7 @@ use crate::disk::{self, RegistryDisk, STATE};
 use crate::propose::ProposeError;
 use crate::record::RecordKind;
 use causeway_catalog::{CommandBody, CommandSupport, SupportVerdict};
-use causeway_model::{NodeId, format};
+use causeway_model::{Defaults, NodeId, format};
 use causeway_wire::codec::to_vec_unlimited;
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,6 +44,11 @@ impl Registry {
         });
         // the disk logs a failure and reports it through `Registry::failure`
         let _ = stored.await;
+    }
+
+    /// The `defaults` setting that `node` announced last, also before this node restarted.
+    pub fn announced_defaults(&self, node: NodeId) -> Option<Defaults> {
+        self.inner.commands.borrow().defaults(node)
     }
 
     /// Checks that the members support the command.

@@ -20,6 +20,7 @@ mod clock_jumps;
 mod cloud_attestation;
 #[path = "../../../../gateway/sessions/src/tests/clouds.rs"]
 mod clouds;
+mod cluster_crash;
 mod company_ca;
 mod compatibility;
 mod confidentiality;
@@ -28,6 +29,8 @@ mod connection_state;
 mod credentials;
 mod cross_cluster_calls;
 mod damaged_directories;
+mod debug_log;
+mod defaults;
 mod descriptions;
 mod diagnosis;
 mod dig;
@@ -54,6 +57,7 @@ mod hung_applications;
 mod idle_connections;
 mod idle_links;
 mod idle_sidecars;
+mod incarnations;
 mod ingress;
 mod istio;
 #[path = "../../../../gateway/sessions/src/tests/kubernetes.rs"]

@@ -58,6 +58,12 @@ fn routes() {
 }
 
 #[test]
+fn defaults() {
+    let Some(mut terminal) = Terminal::open("defaults") else { return };
+    terminal.follow("docs/defaults.md");
+}
+
+#[test]
 fn credentials() {
     follow("docs/credentials.md");
 }

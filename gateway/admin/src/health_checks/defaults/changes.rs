@@ -1,0 +1,76 @@
+//! The table of the changes that `defaults` turns on. Each has a row in `docs/defaults.md` too.
+
+use causeway_gateway_state::GatewayState;
+use causeway_model::route::{ExternalAuth, RouteRule};
+use causeway_model::{AccessMode, Defaults};
+use std::collections::BTreeSet;
+
+/// A change to documented behavior.
+pub(super) struct DefaultsChange {
+    /// The first defaults that have it.
+    pub(super) since: Defaults,
+    /// Its stable name in `check` and in the manual.
+    pub(super) name: &'static str,
+    /// The new behavior.
+    pub(super) effect: &'static str,
+    /// What to do before turning it on.
+    pub(super) preparation: &'static str,
+    /// The names of the services or other objects of this cluster that it would affect.
+    pub(super) affected: fn(&GatewayState) -> BTreeSet<String>,
+}
+
+pub(super) const CHANGES: &[DefaultsChange] = &[
+    DefaultsChange {
+        since: Defaults::V0_3,
+        name: "per-client limits",
+        effect: "rate limits per client also count callers without a sidecar, by address, where \
+            inbound.plaintext is enforce, and apply to a Gateway's backends without a \
+            sidecar",
+        preparation: "check that the limits suit those callers, such as a load balancer",
+        affected: services_with_client_limits,
+    },
+    DefaultsChange {
+        since: Defaults::V0_3,
+        name: "replaced tokens",
+        effect: "a request gets 401 if an authorization server replaces its valid token with one \
+            that the access policies reject",
+        preparation: "add the issuer of the server's tokens to `jwt`",
+        affected: services_with_replaceable_tokens,
+    },
+];
+
+fn services_with_client_limits(state: &GatewayState) -> BTreeSet<String> {
+    let catalog = state.replica.catalog();
+    let mut services = BTreeSet::new();
+    for (_, record) in catalog.routes_after(None) {
+        if record.route.rules.iter().any(RouteRule::has_per_client_limit) {
+            // `from` selects identities, which these callers lack
+            let parents = record.route.parent_refs.iter().filter(|parent| parent.from.is_empty());
+            services.extend(parents.map(|parent| parent.name.to_string()));
+        }
+    }
+    services
+}
+
+fn services_with_replaceable_tokens(state: &GatewayState) -> BTreeSet<String> {
+    let catalog = state.replica.catalog();
+    let mut services = BTreeSet::new();
+    for service in catalog.services() {
+        let policies = catalog.access_policies_of(&service.name).map(|(_, policy)| policy);
+        let enforced: Vec<_> =
+            policies.filter(|policy| policy.mode() == AccessMode::Enforce).collect();
+        let verifies_tokens = enforced.iter().any(|policy| !policy.issuers().is_empty());
+        let mut checks = enforced.iter().filter_map(|policy| policy.external_check());
+        if verifies_tokens && checks.any(|check| can_set_token(&check.server)) {
+            services.insert(service.name.to_string());
+        }
+    }
+    services
+}
+
+fn can_set_token(server: &ExternalAuth) -> bool {
+    let Some(http) = &server.http else { return true };
+    let allowed = &http.allowed_response_headers;
+    allowed.is_empty()
+        || allowed.iter().any(|name| name.as_str().eq_ignore_ascii_case("authorization"))
+}
