@@ -4,6 +4,9 @@
 #   sed 's/MY-CLUSTER/phx/; s/MY-REGION/us-phoenix-1/; s|MY-REGISTRY|registry.example|' \
 #       install.yaml | kubectl apply --server-side -f -
 #
+# To upgrade a cluster without turning on new defaults (docs/defaults.md), add '/--defaults=/d'
+# to the sed script.
+#
 # Generated from the chart by deploy/kubernetes/render. Do not edit.
 apiVersion: v1
 kind: Namespace
@@ -24,8 +27,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.2.0"
-    helm.sh/chart: causeway-0.2.0
+    app.kubernetes.io/version: "0.3.0"
+    helm.sh/chart: causeway-0.3.0
 spec:
   podSelector:
     matchLabels:
@@ -54,8 +57,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.2.0"
-    helm.sh/chart: causeway-0.2.0
+    app.kubernetes.io/version: "0.3.0"
+    helm.sh/chart: causeway-0.3.0
 spec:
   podSelector:
     matchLabels:
@@ -73,8 +76,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.2.0"
-    helm.sh/chart: causeway-0.2.0
+    app.kubernetes.io/version: "0.3.0"
+    helm.sh/chart: causeway-0.3.0
 spec:
   # Effectively unlimited.
   hard: { pods: 1G }
@@ -92,8 +95,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.2.0"
-    helm.sh/chart: causeway-0.2.0
+    app.kubernetes.io/version: "0.3.0"
+    helm.sh/chart: causeway-0.3.0
 spec:
   maxUnavailable: 1
   selector:
@@ -109,8 +112,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.2.0"
-    helm.sh/chart: causeway-0.2.0
+    app.kubernetes.io/version: "0.3.0"
+    helm.sh/chart: causeway-0.3.0
 spec:
   maxUnavailable: 1
   selector:
@@ -126,8 +129,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.2.0"
-    helm.sh/chart: causeway-0.2.0
+    app.kubernetes.io/version: "0.3.0"
+    helm.sh/chart: causeway-0.3.0
 automountServiceAccountToken: false
 ---
 # Source: causeway/templates/proxy.yaml
@@ -139,8 +142,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.2.0"
-    helm.sh/chart: causeway-0.2.0
+    app.kubernetes.io/version: "0.3.0"
+    helm.sh/chart: causeway-0.3.0
 automountServiceAccountToken: false
 ---
 # Source: causeway/templates/definitions.yaml
@@ -2400,8 +2403,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.2.0"
-    helm.sh/chart: causeway-0.2.0
+    app.kubernetes.io/version: "0.3.0"
+    helm.sh/chart: causeway-0.3.0
   annotations:
     api-approved.kubernetes.io: https://github.com/kubernetes/enhancements/pull/1748
     helm.sh/resource-policy: keep
@@ -2518,8 +2521,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.2.0"
-    helm.sh/chart: causeway-0.2.0
+    app.kubernetes.io/version: "0.3.0"
+    helm.sh/chart: causeway-0.3.0
   annotations:
     api-approved.kubernetes.io: https://github.com/kubernetes/enhancements/pull/1748
     helm.sh/resource-policy: keep
@@ -2675,8 +2678,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.2.0"
-    helm.sh/chart: causeway-0.2.0
+    app.kubernetes.io/version: "0.3.0"
+    helm.sh/chart: causeway-0.3.0
 rules:
   - { apiGroups: [""], resources: [services, pods, namespaces, nodes], verbs: [get, list, watch] }
   - { apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [get, list, watch] }
@@ -2741,8 +2744,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.2.0"
-    helm.sh/chart: causeway-0.2.0
+    app.kubernetes.io/version: "0.3.0"
+    helm.sh/chart: causeway-0.3.0
     rbac.authorization.k8s.io/aggregate-to-view: "true"
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
@@ -2762,8 +2765,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.2.0"
-    helm.sh/chart: causeway-0.2.0
+    app.kubernetes.io/version: "0.3.0"
+    helm.sh/chart: causeway-0.3.0
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
@@ -2783,8 +2786,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.2.0"
-    helm.sh/chart: causeway-0.2.0
+    app.kubernetes.io/version: "0.3.0"
+    helm.sh/chart: causeway-0.3.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: causeway-causeway-system }
 subjects:
   - { kind: ServiceAccount, name: causeway-gateway, namespace: causeway-system }
@@ -2798,8 +2801,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.2.0"
-    helm.sh/chart: causeway-0.2.0
+    app.kubernetes.io/version: "0.3.0"
+    helm.sh/chart: causeway-0.3.0
 rules:
   - apiGroups: [""]
     resources: [secrets]
@@ -2967,8 +2970,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.2.0"
-    helm.sh/chart: causeway-0.2.0
+    app.kubernetes.io/version: "0.3.0"
+    helm.sh/chart: causeway-0.3.0
 rules:
   - { apiGroups: [""], resources: [secrets], resourceNames: [causeway-viewer], verbs: [get] }
   - { apiGroups: [""], resources: [configmaps], resourceNames: [causeway-pin], verbs: [get] }
@@ -2994,8 +2997,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.2.0"
-    helm.sh/chart: causeway-0.2.0
+    app.kubernetes.io/version: "0.3.0"
+    helm.sh/chart: causeway-0.3.0
 rules:
   - { apiGroups: [""], resources: [secrets], resourceNames: [causeway-operator], verbs: [get] }
   - { apiGroups: [""], resources: [configmaps], resourceNames: [causeway-pin], verbs: [get] }
@@ -3021,8 +3024,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.2.0"
-    helm.sh/chart: causeway-0.2.0
+    app.kubernetes.io/version: "0.3.0"
+    helm.sh/chart: causeway-0.3.0
 rules:
   - { apiGroups: [""], resources: [secrets], resourceNames: [causeway-admin], verbs: [get] }
   - { apiGroups: [""], resources: [configmaps], resourceNames: [causeway-pin], verbs: [get] }
@@ -3047,8 +3050,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.2.0"
-    helm.sh/chart: causeway-0.2.0
+    app.kubernetes.io/version: "0.3.0"
+    helm.sh/chart: causeway-0.3.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: causeway-gateway }
 subjects:
   - { kind: ServiceAccount, name: causeway-gateway, namespace: causeway-system }
@@ -3062,8 +3065,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.2.0"
-    helm.sh/chart: causeway-0.2.0
+    app.kubernetes.io/version: "0.3.0"
+    helm.sh/chart: causeway-0.3.0
 spec:
   clusterIP: None
   # Gateways must find each other before they are ready.
@@ -3082,8 +3085,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.2.0"
-    helm.sh/chart: causeway-0.2.0
+    app.kubernetes.io/version: "0.3.0"
+    helm.sh/chart: causeway-0.3.0
 spec:
   # Sidecars recognize Service addresses by the addresses of this one.
   ipFamilyPolicy: PreferDualStack
@@ -3102,8 +3105,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.2.0"
-    helm.sh/chart: causeway-0.2.0
+    app.kubernetes.io/version: "0.3.0"
+    helm.sh/chart: causeway-0.3.0
 spec:
   ipFamilyPolicy: PreferDualStack
   selector:
@@ -3122,8 +3125,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.2.0"
-    helm.sh/chart: causeway-0.2.0
+    app.kubernetes.io/version: "0.3.0"
+    helm.sh/chart: causeway-0.3.0
 spec:
   type: NodePort
   externalTrafficPolicy: Local
@@ -3147,8 +3150,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.2.0"
-    helm.sh/chart: causeway-0.2.0
+    app.kubernetes.io/version: "0.3.0"
+    helm.sh/chart: causeway-0.3.0
 spec:
   type: NodePort
   externalTrafficPolicy: Local
@@ -3172,8 +3175,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.2.0"
-    helm.sh/chart: causeway-0.2.0
+    app.kubernetes.io/version: "0.3.0"
+    helm.sh/chart: causeway-0.3.0
 spec:
   type: NodePort
   externalTrafficPolicy: Local
@@ -3197,8 +3200,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.2.0"
-    helm.sh/chart: causeway-0.2.0
+    app.kubernetes.io/version: "0.3.0"
+    helm.sh/chart: causeway-0.3.0
 spec:
   selector:
     matchLabels:
@@ -3211,8 +3214,8 @@ spec:
         app.kubernetes.io/component: agent
         app.kubernetes.io/part-of: causeway
         app.kubernetes.io/instance: causeway
-        app.kubernetes.io/version: "0.2.0"
-        helm.sh/chart: causeway-0.2.0
+        app.kubernetes.io/version: "0.3.0"
+        helm.sh/chart: causeway-0.3.0
     spec:
       automountServiceAccountToken: false
       # The agent enters the network namespaces of this node's pods.
@@ -3220,7 +3223,7 @@ spec:
       hostPID: true
       containers:
         - name: agent
-          image: "MY-REGISTRY/causeway-image:0.2.0"
+          image: "MY-REGISTRY/causeway-image:0.3.0"
           imagePullPolicy: IfNotPresent
           command: [/usr/bin/causeway-controller, agent]
           args:
@@ -3253,8 +3256,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.2.0"
-    helm.sh/chart: causeway-0.2.0
+    app.kubernetes.io/version: "0.3.0"
+    helm.sh/chart: causeway-0.3.0
 spec:
   replicas: 2
   selector:
@@ -3269,8 +3272,8 @@ spec:
         app.kubernetes.io/component: proxy
         app.kubernetes.io/part-of: causeway
         app.kubernetes.io/instance: causeway
-        app.kubernetes.io/version: "0.2.0"
-        helm.sh/chart: causeway-0.2.0
+        app.kubernetes.io/version: "0.3.0"
+        helm.sh/chart: causeway-0.3.0
     spec:
       serviceAccountName: causeway-proxy
       automountServiceAccountToken: false
@@ -3301,7 +3304,7 @@ spec:
             requests:
               cpu: 10m
               memory: 32Mi
-          image: "MY-REGISTRY/causeway-image:0.2.0"
+          image: "MY-REGISTRY/causeway-image:0.3.0"
           imagePullPolicy: IfNotPresent
           ports: [{ name: metrics, containerPort: 7446 }]
           # Clients without sidecars are routed here until all nodes learn that this pod is stopping.
@@ -3356,8 +3359,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.2.0"
-    helm.sh/chart: causeway-0.2.0
+    app.kubernetes.io/version: "0.3.0"
+    helm.sh/chart: causeway-0.3.0
 spec:
   serviceName: causeway-gateway
   replicas: 3
@@ -3373,8 +3376,8 @@ spec:
         app.kubernetes.io/component: gateway
         app.kubernetes.io/part-of: causeway
         app.kubernetes.io/instance: causeway
-        app.kubernetes.io/version: "0.2.0"
-        helm.sh/chart: causeway-0.2.0
+        app.kubernetes.io/version: "0.3.0"
+        helm.sh/chart: causeway-0.3.0
       annotations:
         kubectl.kubernetes.io/default-container: gateway
     spec:
@@ -3390,7 +3393,7 @@ spec:
       initContainers:
         # Decides whether the gateway joins the cluster, creates it or resumes.
         - name: prepare
-          image: "MY-REGISTRY/causeway-image:0.2.0"
+          image: "MY-REGISTRY/causeway-image:0.3.0"
           imagePullPolicy: IfNotPresent
           command: [/usr/bin/causeway-controller, prepare]
           args:
@@ -3427,7 +3430,7 @@ spec:
             - { name: join, mountPath: /var/run/secrets/causeway, readOnly: true }
       containers:
         - name: gateway
-          image: "MY-REGISTRY/causeway-image:0.2.0"
+          image: "MY-REGISTRY/causeway-image:0.3.0"
           imagePullPolicy: IfNotPresent
           args:
             - gateway
@@ -3437,6 +3440,7 @@ spec:
             # Loopback only: operators connect with a port forward.
             - --admin=127.0.0.1:7444
             - --context=local
+            - --defaults=0.3
             - "--log=info"
             - --log-format=text
           env:
@@ -3475,7 +3479,7 @@ spec:
             - { name: run, mountPath: /run/causeway }
             - { name: data, mountPath: /var/lib/causeway }
         - name: controller
-          image: "MY-REGISTRY/causeway-image:0.2.0"
+          image: "MY-REGISTRY/causeway-image:0.3.0"
           imagePullPolicy: IfNotPresent
           command: [/usr/bin/causeway-controller, run]
           args:
@@ -3486,7 +3490,7 @@ spec:
             - "--log-format=text"
             - --context=/run/causeway/contexts/local.toml
             - --token-file=/var/run/secrets/causeway/token
-            - "--sidecar-image=MY-REGISTRY/causeway-image:0.2.0"
+            - "--sidecar-image=MY-REGISTRY/causeway-image:0.3.0"
             - --sidecar-pull-policy=IfNotPresent
             - "--sidecar-cpu=10m"
             - "--sidecar-memory=32Mi"
@@ -3579,8 +3583,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.2.0"
-    helm.sh/chart: causeway-0.2.0
+    app.kubernetes.io/version: "0.3.0"
+    helm.sh/chart: causeway-0.3.0
 webhooks:
   - name: try-1.namespace.inject.causeway.mesh
     admissionReviewVersions: [v1]
@@ -3846,8 +3850,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.2.0"
-    helm.sh/chart: causeway-0.2.0
+    app.kubernetes.io/version: "0.3.0"
+    helm.sh/chart: causeway-0.3.0
 webhooks:
   - name: validate.causeway.mesh
     admissionReviewVersions: [v1]

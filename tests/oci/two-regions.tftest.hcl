@@ -25,6 +25,7 @@ variables {
   tenancy_id     = "ocid1.tenancy.test"
   compartment_id = "ocid1.compartment.test"
   home_region    = "us-ashburn-1"
+  defaults       = "0.3"
   operators      = ["198.51.100.0/24"]
   package        = { repository = "deb [trusted=yes] http://10.0.0.5/apt ./" }
   instances      = { ssh_public_key = "ssh-ed25519 AAAA" }

@@ -11,6 +11,9 @@ clusterDomain: ""
 # default: the calls that production would refuse are only reported. The profile is the default for
 # [inbound] in sidecar.config, for networkPolicy.mode and for injector.failurePolicy.
 profile: default
+# The release whose default behavior the cluster uses. Set 0.3 for new clusters; in existing ones,
+# `causeway check` lists what would change. Empty: 0.2.
+defaults: ""
 # Lets OpenShift choose the users of the chart's pods, and allows the node agents to be privileged.
 openshift: false
 

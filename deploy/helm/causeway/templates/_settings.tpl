@@ -51,3 +51,12 @@ fsGroup: 65532
 {{- end }}
 seccompProfile: { type: RuntimeDefault }
 {{- end -}}
+
+{{/* Without quotes, the value is a number. The schema's errors would not show a wrong one. */}}
+{{- define "causeway.defaults" -}}
+{{- $value := kindIs "invalid" .Values.defaults | ternary "" (toString .Values.defaults) -}}
+{{- if not (has $value (list "" "0.2" "0.3")) -}}
+{{- fail (printf "defaults is %q: set it to 0.2 or 0.3" $value) -}}
+{{- end -}}
+{{- $value -}}
+{{- end }}

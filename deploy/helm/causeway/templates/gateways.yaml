@@ -96,6 +96,9 @@ spec:
             # Loopback only: operators connect with a port forward.
             - --admin=127.0.0.1:7444
             - --context=local
+            {{- with include "causeway.defaults" . }}
+            - --defaults={{ . }}
+            {{- end }}
             - {{ printf "--log=%s" .Values.gateway.log | quote }}
             - --log-format={{ .Values.gateway.logFormat }}
             {{- with .Values.telemetry.otlpEndpoint }}

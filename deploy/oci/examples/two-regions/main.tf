@@ -12,6 +12,7 @@ module "first" {
   cluster        = var.first.cluster
   region         = var.first.region
   cidr           = var.first.cidr
+  defaults       = var.defaults
   platform       = var.platform
   interconnect   = var.interconnect
   peers          = module.second.gateways
@@ -39,6 +40,7 @@ module "second" {
   cluster        = var.second.cluster
   region         = var.second.region
   cidr           = var.second.cidr
+  defaults       = var.defaults
   platform       = var.platform
   interconnect   = var.interconnect
   peers          = module.first.gateways

@@ -25,6 +25,12 @@ variable "second" {
   default     = { cluster = "phx", region = "us-phoenix-1", cidr = "10.2.0.0/16" }
 }
 
+variable "defaults" {
+  description = "The release whose default behavior to use: 0.3 for new clusters. null: 0.2."
+  type        = string
+  default     = null
+}
+
 variable "platform" {
   description = "Where gateways run: \"instances\" or \"oke\"."
   type        = string

@@ -6,6 +6,7 @@ locals {
       REGION             = var.region
       ZONE               = gateway.zone
       TRUST_DOMAIN       = var.trust_domain == null ? "" : var.trust_domain
+      DEFAULTS           = var.defaults == null ? "" : var.defaults
       CREATES_CLUSTER    = gateway.index == 0
       ADDRESS            = local.addresses[name]
       SUBNET             = gateway.subnet.id

@@ -13,6 +13,12 @@ variable "name" {
   type        = string
 }
 
+variable "defaults" {
+  description = "The release whose default behavior to use: 0.3 for new clusters. null: 0.2."
+  type        = string
+  default     = null
+}
+
 variable "trust_domain" {
   description = <<-EOT
     The SPIFFE trust domain of the cluster. null: generated. It cannot be changed later.

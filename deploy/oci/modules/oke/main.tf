@@ -93,6 +93,11 @@ resource "oci_containerengine_node_pool" "this" {
   }
 }
 
+locals {
+  # Earlier charts reject the key, even if it is empty.
+  defaults_values = var.defaults == null ? [] : [yamlencode({ defaults = var.defaults })]
+}
+
 resource "helm_release" "causeway" {
   name             = "causeway"
   namespace        = "causeway-system"
@@ -117,7 +122,7 @@ resource "helm_release" "causeway" {
         nodeAddress = var.public_addresses ? "ExternalIP" : "InternalIP"
       }
     }
-  })], var.chart.values)
+  })], local.defaults_values, var.chart.values)
 
   depends_on = [
     oci_containerengine_node_pool.this,

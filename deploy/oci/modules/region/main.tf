@@ -41,6 +41,7 @@ module "instances" {
   tenancy_id         = var.tenancy_id
   compartment_id     = var.compartment_id
   name               = var.cluster
+  defaults           = var.defaults
   trust_domain       = var.trust_domain
   region             = var.region
   vcn_id             = module.network.vcn_id
@@ -68,6 +69,7 @@ module "oke" {
 
   compartment_id = var.compartment_id
   name           = var.cluster
+  defaults       = var.defaults
   trust_domain   = var.trust_domain
   region         = var.region
   vcn = {

@@ -21,6 +21,17 @@ variable "cluster" {
   }
 }
 
+variable "defaults" {
+  description = "The release whose default behavior to use: 0.3 for new clusters. null: 0.2."
+  type        = string
+  default     = null
+
+  validation {
+    condition     = var.defaults == null ? true : contains(["0.2", "0.3"], var.defaults)
+    error_message = "Expected 0.2 or 0.3."
+  }
+}
+
 variable "trust_domain" {
   description = <<-EOT
     The SPIFFE trust domain of the cluster. null: generated. It cannot be changed later.

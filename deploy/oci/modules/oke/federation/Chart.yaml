@@ -1,4 +1,4 @@
 apiVersion: v2
 name: federation
 description: The membership of a Causeway cluster in a federation
-version: 0.2.0
+version: 0.3.0

@@ -1,4 +1,4 @@
 apiVersion: v2
 name: pull-secret
 description: The pull secret for the image of Causeway
-version: 0.2.0
+version: 0.3.0
