@@ -2,6 +2,7 @@
 
 use crate::quality::{PathFault, PathQuality};
 use crate::search::Degradation;
+use causeway_model::Backoff;
 use std::time::{Duration, Instant};
 
 /// The first pause. It doubles each time.
@@ -21,13 +22,17 @@ struct LastingFault {
     since: Instant,
     seen_at: Instant,
     pause: Duration,
+    backoff: Backoff,
 }
 
 impl LastingFault {
     fn new(now: Instant, found: Degradation, before: Option<Self>, min_pause: Duration) -> Self {
-        let (since, pause) = before
-            .map_or((now, min_pause), |before| (before.since, (before.pause * 2).min(MAX_PAUSE)));
-        Self { found, since, seen_at: now, pause }
+        let (since, mut backoff) = match before {
+            Some(before) => (before.since, before.backoff),
+            None => (now, Backoff::new(min_pause, MAX_PAUSE)),
+        };
+        let pause = backoff.next_exact_delay();
+        Self { found, since, seen_at: now, pause, backoff }
     }
 
     fn is_paused(&self, now: Instant) -> bool {

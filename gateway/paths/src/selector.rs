@@ -5,10 +5,10 @@ use crate::candidates::{CandidateSet, LinkPathCandidate, LinkPathId, LinkPathRou
 use crate::diversion::{MIN_RETURN_INTERVAL, PathDiversion};
 use crate::meter::PathMeter;
 use crate::quality::{PathFault, PathQuality};
-use crate::recent::RecentMaximum;
+use crate::recent_maximum::RecentMaximum;
 use crate::report::{CandidateReport, CandidateRole, PathChoiceReport};
 use crate::search::{Degradation, PathSearch, SearchOutcome};
-use causeway_model::NodeId;
+use causeway_model::{Backoff, NodeId};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -44,8 +44,8 @@ pub struct PathSelector {
     backoff: SearchBackoff,
     diversion: Option<PathDiversion>,
     moved_at: Option<Instant>,
-    /// The minimum duration of the last diversion.
-    hold: Duration,
+    /// The number of diversions in a row that began soon after a move. Each lasts longer.
+    relapses: u32,
     moves: u64,
     /// When a direct path last worked.
     direct_at: Option<Instant>,
@@ -62,7 +62,7 @@ impl PathSelector {
             backoff: SearchBackoff::default(),
             diversion: None,
             moved_at: None,
-            hold: MIN_RETURN_INTERVAL,
+            relapses: 0,
             moves: 0,
             direct_at: None,
             is_paused: false,
@@ -178,9 +178,9 @@ impl PathSelector {
         if diversion.is_some() || paths.default.contains(&found.path) {
             let diversion = diversion.unwrap_or_else(|| {
                 let is_relapse = self.moved_at.is_some_and(|at| now < at + RELAPSE_WITHIN);
-                self.hold =
-                    if is_relapse { MAX_PAUSE.min(self.hold * 2) } else { MIN_RETURN_INTERVAL };
-                PathDiversion::new(now, found, to, self.hold)
+                self.relapses = if is_relapse { self.relapses.saturating_add(1) } else { 0 };
+                let hold = Backoff::new(MIN_RETURN_INTERVAL, MAX_PAUSE).delay_after(self.relapses);
+                PathDiversion::new(now, found, to, hold)
             });
             let diversion = self.diversion.insert(diversion);
             (diversion.to, diversion.kept) = (to, kept);

@@ -18,7 +18,7 @@ pub use rules::{ImportRules, MAX_PEER_NODES};
 use crate::IDLE_TIMEOUT;
 use crate::offer_set::OfferSet;
 use crate::packed_offer::PackedOffer;
-use causeway_model::{Epoch, Revision};
+use causeway_model::{Backoff, Epoch, Revision};
 use causeway_wire::link::{Exports, ExportsDigest, MAX_EXPORTS_PER_FRAME, SnapshotPart};
 use snapshot::{SnapshotAssembly, SnapshotStep};
 use std::sync::Arc;
@@ -32,9 +32,8 @@ const SNAPSHOT_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 const REFILL_DELAY: Duration = Duration::from_secs(30);
 /// How long other gateways' fetches wait for a snapshot in progress.
 const SNAPSHOT_WAIT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Failed repairs back off exponentially, up to [`SNAPSHOT_RETRY_INTERVAL`] times two to this
-/// power.
-const MAX_BACKOFF_EXPONENT: u32 = 7;
+/// The time between repairs that fail.
+const REPAIR_BACKOFF: Backoff = Backoff::new(SNAPSHOT_RETRY_INTERVAL, Duration::from_secs(256));
 
 /// Whether a digest mismatch may start a snapshot transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -331,10 +330,10 @@ impl Importer {
             self.failed_repairs = 0;
             return DigestAction::InSync;
         }
-        let action = self
-            .request_snapshot_after(now, SNAPSHOT_RETRY_INTERVAL * 2_u32.pow(self.failed_repairs));
+        let action =
+            self.request_snapshot_after(now, REPAIR_BACKOFF.delay_after(self.failed_repairs));
         if action == DigestAction::RequestSnapshot {
-            self.failed_repairs = (self.failed_repairs + 1).min(MAX_BACKOFF_EXPONENT);
+            self.failed_repairs = self.failed_repairs.saturating_add(1);
         }
         action
     }

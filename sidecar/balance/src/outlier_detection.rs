@@ -1,6 +1,7 @@
 //! Outlier detection: ejects failing endpoints.
 
 use crate::BalancerSettings;
+use causeway_model::Backoff;
 use std::time::{Duration, Instant};
 
 /// Each trial of a hung endpoint fails a call, so its ejections double this many times at once.
@@ -149,9 +150,9 @@ impl OutlierDetector {
         {
             self.ejections = 0;
         }
-        let doubled = settings.ejection.saturating_mul(1 << self.ejections.min(16));
-        let duration =
-            doubled.min(settings.longest_ejection).mul_f64(0.8 + 0.4 * random.clamp(0.0, 1.0));
+        let first = settings.ejection.min(settings.longest_ejection);
+        let backoff = Backoff::new(first, settings.longest_ejection);
+        let duration = Backoff::jitter(backoff.delay_after(self.ejections), 0.8..=1.2, random);
         let until = now + duration;
         self.is_hung = fault == EndpointFault::Hung;
         self.ejections =

@@ -3,6 +3,7 @@
 use super::{FromPeerCopier, RelayContext, ToPeerCopier, WriteHint};
 use crate::access_log::wait_unchanged;
 use crate::quic_stream::{ChunkReader, RelayEnd, RelayStream};
+use causeway_model::Backoff;
 use causeway_transport::VarInt;
 use causeway_wire::CloseCode;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -46,13 +47,10 @@ pub(super) async fn flush_and_reset_stream(
     } else {
         if flushed {
             // quinn does not expose unsent bytes per stream, and other streams may never go quiet
-            let connection = readers.connection();
-            let sent = || readers.flow_control().sent_stream_frames();
-            let _ = timeout(
-                PEER_FLUSH_TIMEOUT,
-                wait_unchanged(ARRIVAL_DELAY + connection.stats().path.rtt, sent),
-            )
-            .await;
+            let rtt =
+                readers.map_or(Duration::ZERO, |readers| readers.connection().stats().path.rtt);
+            let sent = || readers.map(|readers| readers.flow_control().sent_stream_frames());
+            let _ = timeout(PEER_FLUSH_TIMEOUT, wait_unchanged(ARRIVAL_DELAY + rtt, sent)).await;
         }
         stream.abort(CloseCode::TcpReset);
     }
@@ -91,10 +89,9 @@ pub(super) async fn wait_flushed(tcp: &TcpStream) {
     if SockRef::from(tcp).set_tcp_notsent_lowat(1).is_err() {
         return;
     }
-    let mut pause = Duration::from_millis(1);
+    let mut backoff = Backoff::new(Duration::from_millis(1), MAX_FLUSH_POLL_INTERVAL);
     while !is_writable(tcp) {
-        sleep(pause).await;
-        pause = (pause * 2).min(MAX_FLUSH_POLL_INTERVAL);
+        sleep(backoff.next_exact_delay()).await;
     }
 }
 

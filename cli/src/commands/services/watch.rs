@@ -9,12 +9,13 @@ use crate::error::{CliError, is_temporary};
 use crate::output::{self, ListFormat};
 use anyhow::{Error, Result};
 use causeway_api::ServiceEvent;
+use causeway_model::Backoff;
 use printer::WatchPrinter;
 use std::time::{Duration, Instant};
 use tracker::WatchTracker;
 
-/// Initial and maximum reconnect delay. The delay doubles after each attempt.
-const BACKOFF_RANGE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
+/// The delays between attempts to reconnect.
+const RECONNECT_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
 
 /// Prints events until standard output closes, or until reconnecting fails and no event has arrived
 /// for `timeout`.
@@ -105,12 +106,12 @@ fn reason(error: &Error) -> String {
 struct WatchBackoff {
     timeout: Duration,
     reset: Instant,
-    delay: Duration,
+    backoff: Backoff,
 }
 
 impl WatchBackoff {
     fn new(timeout: Duration) -> Self {
-        Self { timeout, reset: Instant::now(), delay: BACKOFF_RANGE.0 }
+        Self { timeout, reset: Instant::now(), backoff: RECONNECT_BACKOFF }
     }
 
     fn reset(&mut self) {
@@ -119,8 +120,7 @@ impl WatchBackoff {
 
     /// The delay before the next attempt, or `None` once the timeout has elapsed.
     fn delay(&mut self) -> Option<Duration> {
-        let delay = self.delay;
-        self.delay = (delay * 2).min(BACKOFF_RANGE.1);
+        let delay = self.backoff.next_exact_delay();
         (self.reset.elapsed() < self.timeout).then_some(delay)
     }
 }
@@ -136,7 +136,7 @@ mod tests {
             std::iter::from_fn(|| backoff.delay()).take(7).map(|delay| delay.as_millis()).collect();
         assert_eq!(pauses, [100, 200, 400, 800, 1600, 2000, 2000]);
         backoff.reset();
-        assert_eq!(backoff.delay(), Some(BACKOFF_RANGE.0));
+        assert_eq!(backoff.delay(), Some(Duration::from_millis(100)));
         assert_eq!(WatchBackoff::new(Duration::ZERO).delay(), None);
     }
 

@@ -4,6 +4,7 @@ use super::TcpFallback;
 use crate::gateway_paths::ForwardTarget;
 use crate::source::SourceClass;
 use crate::tunnels::TunnelAliases;
+use causeway_model::Backoff;
 use causeway_runtime::clock::next_tick;
 use causeway_transport::tunnel::{Tunnel, TunnelDialer, is_tunnel_addr};
 use rustc_hash::FxHashMap;
@@ -30,9 +31,8 @@ const PROBE_TIMEOUT_MS: u64 = 1_200;
 const CONTROL_TIMEOUT_MS: u64 = 2_500;
 /// How long only a tunnel must respond before that is logged. UDP is probed twice a second.
 const REPORT_AFTER: Duration = Duration::from_secs(2);
-/// The time between attempts, which doubles up to the maximum.
-const INITIAL_BACKOFF: Duration = Duration::from_millis(250);
-const MAX_BACKOFF: Duration = Duration::from_secs(5);
+/// The time between attempts.
+const DIAL_BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(5));
 
 /// The state of UDP to one gateway. Pure: no I/O or clock.
 #[derive(Debug)]
@@ -41,7 +41,7 @@ struct UdpHistory {
     works: bool,
     since: Instant,
     next_attempt: Instant,
-    backoff: Duration,
+    backoff: Backoff,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -57,14 +57,15 @@ impl UdpHistory {
             works: false,
             since: now,
             next_attempt: now + FIRST_FALLBACK_AFTER,
-            backoff: INITIAL_BACKOFF,
+            backoff: DIAL_BACKOFF,
         }
     }
 
     fn record(&mut self, now: Instant, works: bool) {
         if std::mem::replace(&mut self.works, works) != works {
-            (self.since, self.next_attempt, self.backoff) =
-                (now, now + FALLBACK_AFTER, INITIAL_BACKOFF);
+            self.since = now;
+            self.next_attempt = now + FALLBACK_AFTER;
+            self.backoff.reset();
         }
     }
 
@@ -75,8 +76,7 @@ impl UdpHistory {
         if self.works || has_tunnel || now < self.next_attempt {
             return TunnelDemand::Unchanged;
         }
-        self.next_attempt = now + self.backoff;
-        self.backoff = (self.backoff * 2).min(MAX_BACKOFF);
+        self.next_attempt = now + self.backoff.next_exact_delay();
         TunnelDemand::Open
     }
 }

@@ -3,7 +3,7 @@
 //! Cache lookups never block. A missing or expired name is resolved in its own task, and the tables
 //! are rebuilt if the result changes. If resolution fails, the last result is kept.
 
-use causeway_model::{GatewayFacts, HostPort};
+use causeway_model::{Backoff, GatewayFacts, HostPort};
 use causeway_runtime::Tasks;
 use causeway_transport::tunnel::resolve_gateway;
 use parking_lot::Mutex;
@@ -18,10 +18,9 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_NAMES: usize = 16_384;
 /// Refresh interval for the name of a responsive gateway.
 pub(super) const RESOLVE_INTERVAL: Duration = Duration::from_secs(30);
-/// Initial and maximum refresh interval for an unresponsive gateway, which may return at another
-/// address.
-const UNRESPONSIVE_BACKOFF: (Duration, Duration) =
-    (Duration::from_millis(250), Duration::from_secs(4));
+/// Refresh intervals for an unresponsive gateway, which may return at another address.
+const UNRESPONSIVE_BACKOFF: Backoff =
+    Backoff::new(Duration::from_millis(250), Duration::from_secs(4));
 
 /// Whether a gateway responds to probes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,9 +56,9 @@ impl CachedGatewayName {
         }
         let wait = match reachability {
             GatewayReachability::Responsive => RESOLVE_INTERVAL,
-            GatewayReachability::Unresponsive => (UNRESPONSIVE_BACKOFF.0
-                * (1 << self.unresponsive_queries.min(8)))
-            .min(UNRESPONSIVE_BACKOFF.1),
+            GatewayReachability::Unresponsive => {
+                UNRESPONSIVE_BACKOFF.delay_after(self.unresponsive_queries)
+            }
         };
         let due = self.last_query.is_none_or(|at| now.saturating_duration_since(at) >= wait);
         if due {

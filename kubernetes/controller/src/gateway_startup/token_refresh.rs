@@ -7,14 +7,14 @@ use super::{JOIN_TOKEN_FILE, join_request, seal_key};
 use crate::error_chain::with_causes;
 use crate::install_scope::InstallScope;
 use crate::secrets::SecretStore;
+use causeway_model::Backoff;
 use causeway_runtime::files::write_private;
 use kube::Client;
 use std::path::PathBuf;
 use std::time::Duration;
 
 /// The delays double like those between the kubelet's restarts.
-const FIRST_DELAY: Duration = Duration::from_secs(8);
-const MAX_DELAY: Duration = Duration::from_secs(300);
+const REFRESH_BACKOFF: Backoff = Backoff::new(Duration::from_secs(8), Duration::from_secs(300));
 
 /// Runs until the gateway has written its `context`. `token_file` has the service-account token.
 pub(crate) async fn run(
@@ -25,9 +25,9 @@ pub(crate) async fn run(
 ) {
     let join_file = seal_key::file_beside(&context).with_file_name(JOIN_TOKEN_FILE);
     let secrets = SecretStore::new(&client, &install);
-    let mut delay = FIRST_DELAY;
+    let mut backoff = REFRESH_BACKOFF;
     loop {
-        tokio::time::sleep(delay).await;
+        tokio::time::sleep(backoff.next_exact_delay()).await;
         if context.exists() || !join_file.exists() {
             return;
         }
@@ -41,6 +41,5 @@ pub(crate) async fn run(
             Ok(()) => tracing::info!("the gateway has not started yet: replaced its join token"),
             Err(cause) => tracing::warn!("cannot replace the gateway's join token: {cause}"),
         }
-        delay = MAX_DELAY.min(delay * 2);
     }
 }

@@ -6,6 +6,7 @@ use super::eviction::{evict, is_available};
 use crate::quorum::has_all_voters;
 use crate::reconcile::{LeaderContext, Reconcile, ReconcileError};
 use causeway_api::GatewayDetail;
+use causeway_model::Backoff;
 use k8s_openapi::api::core::v1::{Node, NodeSelectorTerm, Pod, PodSpec, Taint, Toleration};
 use kube::api::ListParams;
 use kube::{Api, ResourceExt};
@@ -14,7 +15,7 @@ use tokio::time::Instant;
 
 /// The delay after an eviction that did not help, for example because a volume binds the pod to its
 /// node. It is four times longer after each further one.
-const RETRY_DELAY: Duration = Duration::from_secs(120);
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(120), Duration::MAX).with_factor(4);
 
 #[derive(Default)]
 pub(crate) struct GatewaySpreadReconciler {
@@ -25,7 +26,8 @@ struct SpreadAttempt {
     /// How many gateways shared a node before it.
     sharing: usize,
     at: Instant,
-    delay: Duration,
+    /// How many attempts before it did not help.
+    retries: u32,
 }
 
 impl Reconcile for GatewaySpreadReconciler {
@@ -41,7 +43,10 @@ impl Reconcile for GatewaySpreadReconciler {
         self.last.take_if(|last| sharing.len() < last.sharing);
         // Evicting this pod would lose the record of the attempt.
         let movable = sharing.iter().rfind(|pod| pod.name_any() != leader.install.pod);
-        let is_due = self.last.as_ref().is_none_or(|last| last.at.elapsed() >= last.delay);
+        let is_due = self
+            .last
+            .as_ref()
+            .is_none_or(|last| last.at.elapsed() >= RETRY_BACKOFF.delay_after(last.retries));
         if !is_due {
             return Ok(());
         }
@@ -57,8 +62,8 @@ impl Reconcile for GatewaySpreadReconciler {
             format!("evicted {name}: it shares its node with a gateway, and {free} has none");
         evict(leader, pod, "GatewaysShareNode", &message).await?;
         tracing::info!("{message}");
-        let delay = self.last.as_ref().map_or(RETRY_DELAY, |last| last.delay.saturating_mul(4));
-        self.last = Some(SpreadAttempt { sharing: sharing.len(), at: Instant::now(), delay });
+        let retries = self.last.as_ref().map_or(0, |last| last.retries + 1);
+        self.last = Some(SpreadAttempt { sharing: sharing.len(), at: Instant::now(), retries });
         Ok(())
     }
 }

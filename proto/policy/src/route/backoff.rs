@@ -1,5 +1,6 @@
 //! Retry backoff.
 
+use causeway_model::Backoff;
 use causeway_model::route::RetryPolicy;
 use std::time::Duration;
 
@@ -8,8 +9,8 @@ use std::time::Duration;
 /// Uses exponential backoff with full jitter, so that callers that failed together do not retry
 /// together.
 pub(super) fn backoff_delay(policy: &RetryPolicy, prior_attempts: u32, random: f64) -> Duration {
-    let doubled = policy.backoff.get().saturating_mul(1 << prior_attempts.min(16));
-    doubled.min(policy.max_backoff.get()).mul_f64(random.clamp(0.0, 1.0))
+    let backoff = Backoff::new(policy.backoff.get(), policy.max_backoff.get());
+    Backoff::jitter(backoff.delay_after(prior_attempts), 0.0..=1.0, random)
 }
 
 #[cfg(test)]

@@ -5,21 +5,23 @@
 //! small enough for a path whose MTU has dropped. So the allowance pauses for them now and then.
 
 use crate::udp::MIN_DATAGRAM;
+use causeway_model::Backoff;
 use std::time::{Duration, Instant};
 
 /// The time without an ACK after which packets may exceed the window. Shorter than a failover.
 const OUTAGE_THRESHOLD: Duration = Duration::from_millis(25);
 /// The time until the first pause. Longer than a failover.
 const FIRST_PERIOD: Duration = Duration::from_millis(300);
-/// Each period is this much longer than the last, because each probe doubles quinn's timeout.
-const PERIOD_GROWTH: u32 = 4;
+/// Each period is four times as long as the last, because each probe doubles quinn's timeout.
+const PERIODS: Backoff = Backoff::new(FIRST_PERIOD, Duration::MAX).with_factor(4);
 /// A smaller transmit may be only an ACK, which the window does not limit.
 const MIN_DATA_BYTES: u64 = 1000;
 
 #[derive(Clone, Debug)]
 pub(super) struct OutageAllowance {
     last_ack: Instant,
-    period: Duration,
+    /// The number of probes since the last ACK.
+    probes: u32,
     pauses_at: Instant,
     /// A probe was needed, and no larger packet has been acknowledged since. quinn reduces the MTU
     /// after four such rounds.
@@ -28,12 +30,7 @@ pub(super) struct OutageAllowance {
 
 impl OutageAllowance {
     pub(super) fn new(now: Instant) -> Self {
-        Self {
-            last_ack: now,
-            period: FIRST_PERIOD,
-            pauses_at: now + FIRST_PERIOD,
-            suspects_mtu: false,
-        }
+        Self { last_ack: now, probes: 0, pauses_at: now + FIRST_PERIOD, suspects_mtu: false }
     }
 
     /// The bytes that may be in flight beyond the window.
@@ -57,11 +54,12 @@ impl OutageAllowance {
         }
         let is_probe = room <= mtu && !bytes.is_multiple_of(mtu);
         if is_probe {
-            (self.period, self.suspects_mtu) = (self.period * PERIOD_GROWTH, true);
+            self.probes += 1;
+            self.suspects_mtu = true;
         }
         // data after an idle time starts a period too
         if is_probe || room > mtu && !self.suspects_mtu {
-            self.pauses_at = now + self.period;
+            self.pauses_at = now + PERIODS.delay_after(self.probes);
         }
     }
 

@@ -10,6 +10,9 @@ use super::stripe_sender::StripeSender;
 use super::{FlowControl, varint};
 use crate::connection::{close, exporter, peer_identity};
 use crate::endpoint::{LargePacketEndpoint, OverlayEndpoint};
+use crate::error::{ConnectError, LargePacketError};
+use causeway_identity::IdentityError;
+use causeway_model::Backoff;
 use causeway_wire::CloseCode;
 use causeway_wire::data::{
     DataMessage, LargePacketBinding, LargePacketEnd, LargePacketOffer, LargePacketRequest,
@@ -33,7 +36,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 const MIN_RETRY_DELAY: Duration = Duration::from_secs(4);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(64);
 
-type TlsSource = Box<dyn Fn() -> Option<Arc<rustls::ClientConfig>> + Send + Sync>;
+type TlsSource = Box<dyn Fn() -> Result<Arc<rustls::ClientConfig>, IdentityError> + Send + Sync>;
 
 /// Sets up the stripe connections to and from one peer.
 pub struct LargePackets {
@@ -94,7 +97,7 @@ impl LargePackets {
     /// the peer.
     pub fn new(
         endpoint: &OverlayEndpoint,
-        tls: impl Fn() -> Option<Arc<rustls::ClientConfig>> + Send + Sync + 'static,
+        tls: impl Fn() -> Result<Arc<rustls::ClientConfig>, IdentityError> + Send + Sync + 'static,
     ) -> Option<Self> {
         Some(Self { endpoint: endpoint.large_packets()?, tls: Box::new(tls) })
     }
@@ -113,20 +116,38 @@ impl LargePackets {
     }
 
     async fn send(&self, main: &FlowControl) -> Infallible {
-        let mut delay = MIN_RETRY_DELAY;
+        let mut backoff = Backoff::new(MIN_RETRY_DELAY, MAX_RETRY_DELAY);
+        let mut was_suitable = true;
         loop {
             let began = Instant::now();
             let before = packet_counts(&main.connection);
             main.demand.sampled.notified().await;
             let sample = packet_counts(&main.connection).since(before);
             if !suits_large_packets(sample, began.elapsed(), main.congestion.min_rtt()) {
+                if was_suitable {
+                    tracing::debug!(
+                        sent = sample.sent, lost = sample.lost, took = ?began.elapsed(),
+                        rtt = ?main.congestion.min_rtt(),
+                        "keeping normal packets: the path does not suit large ones"
+                    );
+                }
+                was_suitable = false;
                 continue;
             }
-            let Some(permit) = self.endpoint.reserve() else { continue };
-            let dialed = timeout(SETUP_TIMEOUT, self.dial(main)).await;
+            was_suitable = true;
+            let Some(permit) = self.endpoint.reserve() else {
+                tracing::debug!("keeping normal packets: too many connections use large ones");
+                continue;
+            };
+            let dialed = set_up(self.dial(main)).await;
             main.lock().stripe_connections.replies = None;
-            if let Ok(Some(stripes)) = dialed {
+            if let Some(stripes) = dialed {
+                tracing::debug!("sending large packets");
                 let is_lossy = wait_lossy_or_idle(&stripes, main).await;
+                tracing::debug!(
+                    is_lossy, closed = ?stripes.close_reason(),
+                    "returning to normal packets"
+                );
                 self.endpoint.overlay.metrics().large_packet_fallbacks.inc_by(is_lossy.into());
                 release(&stripes, main).await;
                 if !is_lossy {
@@ -135,36 +156,40 @@ impl LargePackets {
             }
             drop(permit);
             if began.elapsed() > MAX_RETRY_DELAY {
-                delay = MIN_RETRY_DELAY;
+                backoff.reset();
             }
-            sleep(delay).await;
-            delay = MAX_RETRY_DELAY.min(delay * 2);
+            sleep(backoff.next_exact_delay()).await;
             // the next sample must be a whole one
             main.demand.sampled.notified().await;
         }
     }
 
-    async fn dial(&self, main: &FlowControl) -> Option<Connection> {
+    async fn dial(&self, main: &FlowControl) -> Result<Connection, LargePacketError> {
         let (sender, mut replies) = mpsc::channel(2);
         main.lock().stripe_connections.replies = Some(sender);
         main.send(&mut main.lock(), LargePacketRequest);
-        let DataMessage::LargePacketOffer(offer) = replies.recv().await? else { return None };
+        let Some(DataMessage::LargePacketOffer(offer)) = replies.recv().await else {
+            return Err(LargePacketError::Missing("offer"));
+        };
         let datagram_size = main.connection.stats().path.current_mtu;
         let connection =
             self.endpoint.connect(offer.destination, (self.tls)()?, datagram_size).await?;
-        let DataMessage::LargePacketBinding(theirs) = replies.recv().await? else { return None };
-        (theirs == binding(&connection)?).then(|| {
-            let state = &mut *main.lock();
-            connection.set_send_window(state.send.applied);
-            state.stripe_connections.sending = Some(StripeSender::new(connection.clone()));
-            connection
-        })
+        let Some(DataMessage::LargePacketBinding(theirs)) = replies.recv().await else {
+            return Err(LargePacketError::Missing("binding"));
+        };
+        if theirs != binding(&connection)? {
+            return Err(LargePacketError::WrongPeer);
+        }
+        let state = &mut *main.lock();
+        connection.set_send_window(state.send.applied);
+        state.stripe_connections.sending = Some(StripeSender::new(connection.clone()));
+        Ok(connection)
     }
 
     /// Accepts a stripe connection for the request that has arrived, and for each later one.
     async fn receive(&self, main: &FlowControl) -> Infallible {
         loop {
-            if let Ok(Some(connection)) = timeout(SETUP_TIMEOUT, self.accept(main)).await {
+            if let Some(connection) = set_up(self.accept(main)).await {
                 tokio::select! {
                     _ = connection.closed() => {}
                     () = main.demand.requested.notified() => main.demand.requested.notify_one(),
@@ -179,19 +204,28 @@ impl LargePackets {
         }
     }
 
-    async fn accept(&self, main: &FlowControl) -> Option<Connection> {
+    async fn accept(&self, main: &FlowControl) -> Result<Connection, LargePacketError> {
         let offer = |destination| main.send(&mut main.lock(), LargePacketOffer { destination });
         let connection = self.endpoint.accept(offer).await?;
-        if peer_identity(&connection).ok()? != peer_identity(&main.connection).ok()? {
-            return None;
+        if peer_identity(&connection)? != peer_identity(&main.connection)? {
+            return Err(LargePacketError::WrongPeer);
         }
         let state = &mut *main.lock();
         connection.set_receive_window(varint(state.receive.applied));
         connection.set_max_concurrent_uni_streams(varint(state.uni_streams));
         main.send(state, binding(&connection)?);
         state.stripe_connections.receiving = Some(connection.clone());
-        Some(connection)
+        Ok(connection)
     }
+}
+
+/// Runs one side of a setup within [`SETUP_TIMEOUT`], and logs why it fails.
+async fn set_up(
+    setup: impl Future<Output = Result<Connection, LargePacketError>>,
+) -> Option<Connection> {
+    let result = timeout(SETUP_TIMEOUT, setup).await;
+    let result = result.unwrap_or(Err(LargePacketError::Timeout(SETUP_TIMEOUT)));
+    result.inspect_err(|error| tracing::debug!(%error, "keeping normal packets")).ok()
 }
 
 /// Waits until `stripes` should not be used any more, and returns whether that is due to loss.
@@ -236,6 +270,6 @@ fn packet_counts(connection: &Connection) -> PacketCounts {
     PacketCounts { sent: path.sent_packets, lost: path.lost_packets }
 }
 
-fn binding(connection: &Connection) -> Option<LargePacketBinding> {
-    Some(LargePacketBinding { key: exporter(connection, BINDING_LABEL, b"").ok()? })
+fn binding(connection: &Connection) -> Result<LargePacketBinding, ConnectError> {
+    Ok(LargePacketBinding { key: exporter(connection, BINDING_LABEL, b"")? })
 }

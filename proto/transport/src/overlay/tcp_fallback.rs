@@ -4,6 +4,7 @@ use super::Inner;
 use super::next_hop::NextHop;
 use crate::tunnel::{Tunnel, TunnelDialer};
 use crate::udp::canonical;
+use causeway_model::Backoff;
 use causeway_runtime::clock::next_tick;
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -50,11 +51,11 @@ pub(super) async fn run(inner: &Arc<Inner>) -> Infallible {
 async fn keep_tunnel(inner: Arc<Inner>, index: usize) -> Infallible {
     let dialer =
         TunnelDialer { sources: vec![inner.local.ip()], metrics: inner.metrics.tunnels.clone() };
-    let mut backoff = INITIAL_BACKOFF;
+    let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
     loop {
         let addrs = inner.needs_tunnel(index);
         let Some(&first) = addrs.first() else {
-            backoff = INITIAL_BACKOFF;
+            backoff.reset();
             // the tasks of all indexes share one wakeup
             next_tick(INITIAL_BACKOFF).await;
             continue;
@@ -64,15 +65,14 @@ async fn keep_tunnel(inner: Arc<Inner>, index: usize) -> Infallible {
                 let open = OpenTunnel::new(&inner, Tunnel::new(&dialer.metrics), first);
                 let error = open.tunnel.run(stream, &inner.tunnel_inbox, || ()).await;
                 if open.hop.last_answer() != 0 {
-                    backoff = INITIAL_BACKOFF;
+                    backoff.reset();
                 }
                 error
             }
             Err(error) => error,
         };
         tracing::debug!(addr = %canonical(first), %error, "no TCP fallback to a gateway");
-        sleep(backoff.mul_f64(0.75 + 0.5 * rand::random::<f64>())).await;
-        backoff = (backoff * 2).min(MAX_BACKOFF);
+        sleep(Backoff::jitter(backoff.next_exact_delay(), 0.75..=1.25, rand::random())).await;
     }
 }
 

@@ -1,6 +1,7 @@
 //! Tracks whether a peer is responsive, with flap damping.
 
 use crate::IDLE_TIMEOUT;
+use causeway_model::Backoff;
 use std::time::{Duration, Instant};
 
 /// The flap count drops by one for each such interval without a flap.
@@ -58,8 +59,7 @@ impl PeerActivity {
         // no hold after the first outage, then 1, 2, 4, ... seconds
         let hold = match earlier {
             0 => Duration::ZERO,
-            1..=5 => Duration::from_secs(1 << (earlier - 1)),
-            _ => MAX_HOLD,
+            _ => Backoff::new(Duration::from_secs(1), MAX_HOLD).delay_after(earlier - 1),
         };
         let stale_since =
             self.hold.filter(|hold| now < hold.until).map_or(stale_since, |h| h.stale_since);

@@ -5,7 +5,7 @@ use super::outbox::{PresenceOutbox, RequestedRows};
 use super::replica::{ReplicaSyncStatus, RowBudget, TableReplica, TableSnapshotPart};
 use crate::view::PresenceView;
 use crate::{Incarnation, PresenceConfig, PresenceMessage};
-use causeway_model::{NodeId, WorkloadId};
+use causeway_model::{Backoff, NodeId, WorkloadId};
 use std::time::Instant;
 
 /// A sibling's status, for operators.
@@ -235,10 +235,10 @@ impl PresenceSibling {
     /// replica that can never match (a limit was reached, or the sibling is faulty) does not cost a
     /// snapshot every few seconds.
     fn request(&mut self, now: Instant, rows: RequestedRows, config: &PresenceConfig) -> bool {
-        const MAX_DOUBLINGS: u32 = 7;
+        const MAX_GROWTH: u32 = 128;
         let full = rows == RequestedRows::All;
-        let doublings = if full { self.full_requests.min(MAX_DOUBLINGS) } else { 0 };
-        let interval = config.request_interval * (1 << doublings);
+        let backoff = Backoff::new(config.request_interval, config.request_interval * MAX_GROWTH);
+        let interval = backoff.delay_after(if full { self.full_requests } else { 0 });
         let too_soon = self.requested.is_some_and(|requested| now < requested + interval);
         if !self.outbox.is_up() || too_soon || self.replica.is_staging(now) {
             return false;

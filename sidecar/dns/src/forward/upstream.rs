@@ -1,13 +1,13 @@
 //! The health and loop state of an upstream.
 
+use causeway_model::Backoff;
 use parking_lot::Mutex;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 /// How long a failed upstream is tried last. Doubles with each further failure.
 const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
-/// Caps the backoff at 32 s.
-const MAX_DOUBLINGS: u32 = 5;
+const BACKOFF: Backoff = Backoff::new(INITIAL_BACKOFF, Duration::from_secs(32));
 
 /// An upstream resolver.
 #[derive(Debug)]
@@ -35,7 +35,7 @@ impl DnsUpstream {
 
     pub(super) fn record_failure(&self, now: Instant) {
         let mut state = self.state.lock();
-        state.down_until = Some(now + INITIAL_BACKOFF * (1 << state.failures.min(MAX_DOUBLINGS)));
+        state.down_until = Some(now + BACKOFF.delay_after(state.failures));
         state.failures = state.failures.saturating_add(1);
     }
 

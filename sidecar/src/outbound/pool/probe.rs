@@ -7,7 +7,7 @@ use crate::outbound::dial::DialPlan;
 use crate::outbound::error::OutboundError;
 use crate::peer::PeerConnection;
 use causeway_balance::TrafficClass;
-use causeway_model::{ClusterId, PortKey, ServiceName};
+use causeway_model::{Backoff, ClusterId, PortKey, ServiceName};
 use causeway_transport::close;
 use causeway_wire::CloseCode;
 use causeway_wire::data::DataHello;
@@ -75,7 +75,7 @@ impl PeerPool {
     /// Returns when `cluster` responds or has no endpoints left.
     async fn dial_until_reachable(&self, cluster: ClusterId, targets: &ProbeTargets) {
         let began = Instant::now();
-        let mut pause = INITIAL_BACKOFF;
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, LONG_OUTAGE_BACKOFF);
         while let Some(dial) = targets.random_target(cluster) {
             match self.connector.connect(&dial, PROBE_TIMEOUT, &|_, _| ()).await {
                 Ok((peer, hello)) => {
@@ -91,15 +91,14 @@ impl PeerPool {
                     tracing::debug!(%cluster, %failure, "probe of a suspect cluster failed")
                 }
             }
-            sleep(pause.mul_f64(0.75 + 0.5 * rand::random::<f64>())).await;
+            let mut pause = backoff.next_exact_delay();
+            if began.elapsed() < LONG_OUTAGE {
+                pause = pause.min(MAX_BACKOFF);
+            }
+            sleep(Backoff::jitter(pause, 0.75..=1.25, rand::random())).await;
             if !self.balancers.is_suspect(cluster) {
                 return;
             }
-            pause = (pause * 2).min(if began.elapsed() < LONG_OUTAGE {
-                MAX_BACKOFF
-            } else {
-                LONG_OUTAGE_BACKOFF
-            });
         }
     }
 

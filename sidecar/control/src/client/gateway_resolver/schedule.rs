@@ -4,7 +4,7 @@
 //! is responsive, because that one reports the new address.
 
 use super::ResolveOutcome;
-use causeway_model::NodeId;
+use causeway_model::{Backoff, NodeId};
 use causeway_transport::GatewayPathStatus;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -57,10 +57,11 @@ impl ResolveSchedule {
         }
         self.unresponsive = gateways.unresponsive;
         let Some(last_resolved) = self.last_resolved else { return true };
-        let soon = INITIAL_INTERVAL.mul_f64(0.5 + random) * (1 << self.rounds.min(8));
+        let first = Backoff::jitter(INITIAL_INTERVAL, 0.5..=1.5, random);
+        let soon = Backoff::new(first, REFRESH_INTERVAL).delay_after(self.rounds);
         let wait = match (self.unresponsive.is_empty(), gateways.responsive.is_empty()) {
             (true, _) => REFRESH_INTERVAL,
-            (false, false) => soon.min(REFRESH_INTERVAL),
+            (false, false) => soon,
             (false, true) => soon.min(ISOLATED_INTERVAL),
         };
         let wait = if self.failed { wait.min(RETRY_INTERVAL) } else { wait };
