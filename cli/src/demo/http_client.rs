@@ -1,16 +1,14 @@
 //! `GET` requests over a connection that the caller controls. A pooling client would reconnect and
 //! hide the failures that the tour looks for.
 
-use anyhow::{Context, Result, anyhow, ensure};
-use http_body_util::{BodyExt, Empty, Limited};
-use hyper::body::{Bytes, Incoming};
-use hyper::client::conn::http1::{SendRequest, handshake};
+use anyhow::{Context, Result, ensure};
+use causeway_http_client::{
+    HttpClient, HttpConnection, HttpDeadline, HttpProtocol, Incoming, read_response,
+};
+use hyper::body::Bytes;
 use hyper::{Request, Response};
-use hyper_util::rt::TokioIo;
 use std::net::SocketAddr;
 use std::time::Duration;
-use tokio::net::TcpStream;
-use tokio::time::timeout;
 
 /// Timeout for connecting, and for a whole small request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -27,42 +25,33 @@ pub(super) struct DemoResponse {
 /// A keep-alive connection for sequential requests.
 #[derive(Debug)]
 pub(super) struct DemoConnection {
-    sender: SendRequest<Empty<Bytes>>,
+    connection: HttpConnection,
     host: SocketAddr,
 }
 
 impl DemoConnection {
     pub(super) async fn open(to: SocketAddr) -> Result<Self> {
-        let stream = timeout(REQUEST_TIMEOUT, TcpStream::connect(to))
-            .await
-            .map_err(|_| anyhow!("connecting to {to} timed out after {REQUEST_TIMEOUT:?}"))?
-            .with_context(|| format!("cannot connect to {to}"))?;
-        stream.set_nodelay(true)?;
-        let (sender, connection) = handshake(TokioIo::new(stream)).await?;
-        // Ends when the sender and the last body are dropped. Its errors reach those.
-        tokio::spawn(connection);
-        Ok(Self { sender, host: to })
+        let client = HttpClient::new(HttpProtocol::Http1);
+        let connected = HttpDeadline::after(REQUEST_TIMEOUT).run(client.connect_directly(to)).await;
+        let connection = connected.with_context(|| format!("cannot reach {to}"))?;
+        Ok(Self { connection, host: to })
     }
 
     /// Sends a `GET` and returns the response as soon as its head has arrived.
     pub(super) async fn start_get(&mut self, path: &str) -> Result<Response<Incoming>> {
-        let request = Request::get(path).header("host", self.host.to_string()).body(Empty::new())?;
-        self.sender.ready().await?;
-        Ok(self.sender.send_request(request).await?)
+        let request = Request::get(path).header("host", self.host.to_string()).body(Bytes::new())?;
+        Ok(self.connection.send(request).await?)
     }
 
     /// Sends a `GET` and reads the whole response.
     pub(super) async fn get(&mut self, path: &str) -> Result<DemoResponse> {
         let fetch = async {
-            let (head, body) = self.start_get(path).await?.into_parts();
-            let body = Limited::new(body, MAX_BODY_BYTES).collect().await;
-            let body = body.map_err(anyhow::Error::from_boxed)?.to_bytes().into();
-            Ok(DemoResponse { status: head.status.as_u16(), body })
+            let response = read_response(self.start_get(path).await?, MAX_BODY_BYTES).await?;
+            let status = response.status().as_u16();
+            anyhow::Ok(DemoResponse { status, body: response.into_body().into() })
         };
-        let result = timeout(REQUEST_TIMEOUT, fetch).await;
-        result.map_err(|_| {
-            anyhow!("GET {path} from {}: no response within {REQUEST_TIMEOUT:?}", self.host)
-        })?
+        let result = HttpDeadline::after(REQUEST_TIMEOUT).run(fetch).await;
+        result.with_context(|| format!("GET {path} from {} failed", self.host))
     }
 }
 

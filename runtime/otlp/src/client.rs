@@ -1,16 +1,14 @@
 //! The blocking client that sends one signal to the collector, and logs what goes wrong.
 
 use crate::config::OtlpProtocol;
-use crate::connection::{CollectorConnection, CollectorIoError};
+use crate::connection::CollectorConnection;
 use crate::destination::ExportDestination;
 use crate::response::{self, CollectorFailure, PartialSuccess};
 use bytes::Bytes;
+use causeway_http_client::{HttpClientError, HttpDeadline, Incoming};
 use causeway_model::Backoff;
 use http::{Request, Response};
-use http_body_util::Full;
-use hyper::body::Incoming;
 use rustls::ClientConfig;
-use std::error::Error;
 use std::time::{Duration, Instant};
 
 /// The limit for a request, including its retries.
@@ -51,15 +49,23 @@ impl CollectorClient {
             message = [&[0][..], &length, &message].concat();
         }
         let body = Bytes::from(message);
-        let deadline = Instant::now() + EXPORT_TIMEOUT;
+        let deadline = HttpDeadline::after(EXPORT_TIMEOUT);
         let mut backoff = Backoff::new(MIN_RETRY_DELAY, EXPORT_TIMEOUT);
         let mut outcome = self.attempt(&body, deadline);
         for _ in 0..retries {
-            let Err(CollectorFailure { retry_after: Some(delay), .. }) = outcome else { break };
+            let Err(CollectorFailure { retry_after: Some(delay), ref cause }) = outcome else {
+                break;
+            };
             let delay = delay.max(backoff.next_delay(rand::random()));
-            if delay >= deadline.saturating_duration_since(Instant::now()) {
+            if delay >= deadline.remaining() {
                 break;
             }
+            tracing::debug!(
+                url = self.destination.url,
+                cause = printable(cause),
+                ?delay,
+                "retrying an export"
+            );
             std::thread::sleep(delay);
             outcome = self.attempt(&body, deadline);
         }
@@ -76,18 +82,19 @@ impl CollectorClient {
     fn attempt(
         &mut self,
         body: &Bytes,
-        deadline: Instant,
+        deadline: HttpDeadline,
     ) -> Result<PartialSuccess, CollectorFailure> {
         let (connection, head) = self.send(body, deadline).map_err(|error| CollectorFailure {
-            cause: with_sources(&*error),
+            cause: error.to_string(),
             retry_after: Some(Duration::ZERO),
         })?;
         let status = head.status();
         let response = connection.finish(head, deadline);
-        if response.is_err()
+        if let Err(error) = &response
             && status.is_success()
             && self.destination.protocol == OtlpProtocol::Http
         {
+            tracing::debug!(%error, "ignoring the unreadable body of a successful response");
             return Ok(PartialSuccess::default());
         }
         let response = response.map_err(|error| CollectorFailure {
@@ -102,16 +109,19 @@ impl CollectorClient {
     fn send(
         &mut self,
         body: &Bytes,
-        deadline: Instant,
-    ) -> Result<(CollectorConnection, Response<Incoming>), CollectorIoError> {
+        deadline: HttpDeadline,
+    ) -> Result<(CollectorConnection, Response<Incoming>), HttpClientError> {
         let ExportDestination { url, protocol, headers } = &self.destination;
-        let mut request = Request::post(url).body(Full::new(body.clone()))?;
+        let mut request =
+            Request::post(url).body(body.clone()).map_err(HttpClientError::InvalidRequest)?;
         request.headers_mut().clone_from(headers);
-        // an error here usually means that the collector has closed the idle connection
-        if let Some(mut connection) = self.connection.take()
-            && let Ok(head) = connection.send(request.clone(), deadline)
-        {
-            return Ok((connection, head));
+        if let Some(mut connection) = self.connection.take() {
+            match connection.send(request.clone(), deadline) {
+                Ok(head) => return Ok((connection, head)),
+                Err(error @ HttpClientError::TimedOut(_)) => return Err(error),
+                // usually the collector has closed the idle connection
+                Err(error) => tracing::debug!(url, %error, "reconnecting to the collector"),
+            }
         }
         let mut connection =
             CollectorConnection::open(request.uri(), *protocol, self.tls.clone(), deadline)?;
@@ -131,7 +141,10 @@ impl CollectorClient {
                  collectors usually accept grpc on port 4317 and http/protobuf on port 4318"
             ),
             (true, None) => tracing::info!(url, "exporting telemetry again"),
-            _ => {}
+            (true, Some(failure)) => {
+                tracing::debug!(url, cause = printable(&failure.cause), "exports still fail");
+            }
+            (false, None) => tracing::trace!(url, "exported telemetry"),
         }
     }
 
@@ -146,13 +159,6 @@ impl CollectorClient {
                 "the collector rejected telemetry or warned about it; check its limits and its log"
             );
         }
-    }
-}
-
-fn with_sources(error: &dyn Error) -> String {
-    match error.source() {
-        Some(source) => format!("{error}: {}", with_sources(source)),
-        None => error.to_string(),
     }
 }
 

@@ -108,25 +108,38 @@ fn headers() -> Setting<Vec<OtlpHeader>> {
 fn read_headers(top: &ConfigSection, key: &str) -> Vec<OtlpHeader> {
     top.mark_secret(key);
     let read = |(index, text): (usize, String)| {
-        header(top, &text).map_err(|problem| top.reject(&format!("{key}[{index}]"), problem)).ok()
+        let reject =
+            |error: OtlpHeaderError| top.reject(&format!("{key}[{index}]"), error.to_string());
+        header(top, &text).map_err(reject).ok()
     };
     top.merged_list(key).into_iter().enumerate().filter_map(read).collect()
 }
 
-fn header(top: &ConfigSection, text: &str) -> Result<OtlpHeader, String> {
-    let rule = "expected NAME=VALUE or NAME=@FILE, such as authorization=@/etc/otlp-token";
-    let (name, value) = text.split_once('=').ok_or(rule)?;
-    let name: HeaderName = name.trim().parse().map_err(|_| rule)?;
+/// Why an `otlp-header` is unusable. It never has the value, which may be a credential.
+#[derive(Debug, thiserror::Error)]
+enum OtlpHeaderError {
+    #[error("expected NAME=VALUE or NAME=@FILE, such as authorization=@/etc/otlp-token")]
+    Malformed,
+    #[error("cannot read the value of {name} from {path}: {cause}")]
+    Unreadable { name: HeaderName, path: String, cause: std::io::Error },
+    #[error("the value of {0} must be one line of printable ASCII")]
+    InvalidValue(HeaderName),
+}
+
+fn header(top: &ConfigSection, text: &str) -> Result<OtlpHeader, OtlpHeaderError> {
+    let (name, value) = text.split_once('=').ok_or(OtlpHeaderError::Malformed)?;
+    let name: HeaderName = name.trim().parse().map_err(|_| OtlpHeaderError::Malformed)?;
     let value = match value.strip_prefix('@') {
         Some(_) if !top.may_read_files() => String::new(),
-        Some(path) => std::fs::read_to_string(path)
-            .map_err(|error| format!("cannot read the value of {name} from {path}: {error}"))?,
+        Some(path) => std::fs::read_to_string(path).map_err(|cause| {
+            OtlpHeaderError::Unreadable { name: name.clone(), path: path.to_owned(), cause }
+        })?,
         None => value.to_owned(),
     };
     let mut value = HeaderValue::from_str(value.trim())
         .ok()
         .filter(|value| value.to_str().is_ok())
-        .ok_or_else(|| format!("the value of {name} must be one line of printable ASCII"))?;
+        .ok_or_else(|| OtlpHeaderError::InvalidValue(name.clone()))?;
     value.set_sensitive(true);
     Ok((name, value.into()))
 }

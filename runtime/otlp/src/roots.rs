@@ -26,7 +26,13 @@ pub(crate) fn load(ca_file: Option<&Path>) -> Result<RootCertStore, OtlpError> {
         Some(path) => CertificateDer::pem_file_iter(path)
             .and_then(Iterator::collect)
             .map_err(|error| failure(error.to_string()))?,
-        None => rustls_native_certs::load_native_certs().certs,
+        None => {
+            let found = rustls_native_certs::load_native_certs();
+            for error in &found.errors {
+                tracing::debug!(%error, "skipped CA certificates of this machine");
+            }
+            found.certs
+        }
     };
     let mut store = RootCertStore::empty();
     store.add_parsable_certificates(roots);

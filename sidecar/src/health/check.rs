@@ -5,24 +5,18 @@ use crate::config::StatusRange;
 use crate::host_ports::is_listening;
 use crate::inbound::AppConnector;
 use bytes::Bytes;
+use causeway_http_client::{HttpClient, HttpClientError, HttpProtocol};
 use causeway_model::{ServiceName, Transport};
-use http_body_util::{BodyExt, Empty, Limited};
-use hyper::client::conn::http1;
-use hyper::header::{CONNECTION, HOST, USER_AGENT};
-use hyper::{Request, Response, StatusCode};
-use hyper_util::rt::TokioIo;
+use http::header::{CONNECTION, HOST, USER_AGENT};
+use http::{Request, StatusCode};
 use std::fmt;
 use std::io::{self, ErrorKind};
-use std::pin::pin;
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 /// The `User-Agent` of HTTP checks.
 const CHECK_USER_AGENT: &str = concat!("causeway-health/", env!("CARGO_PKG_VERSION"));
-/// Maximum size of the response head, in bytes.
-const MAX_HEAD: usize = 64 << 10;
 
 /// How a port is checked.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,11 +45,11 @@ pub(super) enum HealthCheckOutcome {
     /// The status was outside the expected range.
     Status(u16, StatusRange),
     /// There was no valid HTTP response.
-    NoResponse(hyper::Error),
+    NoResponse(HttpClientError),
     /// The check timed out.
     TimedOut(Duration),
     /// The request could not be built.
-    InvalidRequest(hyper::http::Error),
+    InvalidRequest(http::Error),
 }
 
 impl HealthCheckOutcome {
@@ -128,38 +122,9 @@ async fn http_status(
         .header(HOST, host)
         .header(USER_AGENT, CHECK_USER_AGENT)
         .header(CONNECTION, "close");
-    let request =
-        request.body(Empty::<Bytes>::new()).map_err(HealthCheckOutcome::InvalidRequest)?;
-    let response = response_head(tcp, request, 0).await;
-    response.map(|response| response.status()).map_err(HealthCheckOutcome::NoResponse)
-}
-
-/// Sends one request on `io`, and discards up to `max_body` bytes of the response body.
-pub(super) async fn response_head(
-    io: impl AsyncRead + AsyncWrite + Unpin,
-    request: Request<Empty<Bytes>>,
-    max_body: usize,
-) -> hyper::Result<Response<()>> {
-    let mut http = http1::Builder::new();
-    let handshake = http.max_buf_size(MAX_HEAD).handshake(TokioIo::new(io)).await;
-    let (mut sender, connection) = handshake?;
-    let mut connection = Box::pin(connection);
-    let mut response = pin!(sender.send_request(request));
-    let response = tokio::select! {
-        biased;
-        response = &mut response => response,
-        // a short response may complete only when the connection closes
-        _ = &mut connection => {
-            drop(connection);
-            return Ok(response.await?.map(drop));
-        }
-    };
-    let (head, body) = response?.into_parts();
-    // closing early would make the application log a failed write
-    tokio::select! {
-        _ = Limited::new(body, max_body).collect(), if max_body > 0 => {}
-        _ = connection, if max_body > 0 => {}
-        else => {}
-    }
-    Ok(Response::from_parts(head, ()))
+    let request = request.body(Bytes::new()).map_err(HealthCheckOutcome::InvalidRequest)?;
+    let connection = HttpClient::new(HttpProtocol::Http1).connect_over(tcp).await;
+    let mut connection = connection.map_err(HealthCheckOutcome::NoResponse)?;
+    let response = connection.send(request).await.map_err(HealthCheckOutcome::NoResponse)?;
+    Ok(response.status())
 }

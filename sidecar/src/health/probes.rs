@@ -6,18 +6,18 @@
 mod grpc;
 mod tls;
 
-use super::check::response_head;
 use crate::config::{PlaintextMode, ProbeAction, ProbeSource, ProbeSpec, SidecarConfig};
 use crate::inbound::AppConnector;
 use axum::Router;
 use axum::extract::{ConnectInfo, Path, State};
 use axum::routing::get;
+use bytes::Bytes;
 use causeway_capture::{HostInfo, LocalHost};
 use causeway_http::sanitize_from_peer;
+use causeway_http_client::{HttpClient, HttpProtocol, read_response};
 use http::header::{CONNECTION, CONTENT_LENGTH, EXPECT, HOST, LOCATION, TRANSFER_ENCODING};
 use http::uri::{Authority, Scheme};
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, Uri};
-use http_body_util::Empty;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::{Arc, Once};
@@ -144,15 +144,21 @@ impl PlatformProbes {
     ) -> io::Result<Response<()>> {
         let is_tls = url.scheme() == Some(&Scheme::HTTPS);
         let port = url.port_u16().unwrap_or(if is_tls { 443 } else { 80 });
-        let mut request = Request::new(Empty::new());
+        let mut request = Request::new(Bytes::new());
         *request.uri_mut() = url.path_and_query().cloned().map(Uri::from).unwrap_or_default();
         *request.headers_mut() = headers;
+        let mut client = HttpClient::new(HttpProtocol::Http1);
+        if is_tls {
+            client = client.with_tls(tls::client_config()?, &own.to_string());
+        }
         let tcp = self.connect(SocketAddr::new(own, port), from).await?;
-        let response = match is_tls {
-            true => response_head(tls::connect(tcp, own).await?, request, MAX_BODY).await,
-            false => response_head(tcp, request, MAX_BODY).await,
-        };
-        response.map_err(io::Error::other)
+        let mut connection = client.connect_over(tcp).await.map_err(io::Error::other)?;
+        let (head, body) = connection.send(request).await.map_err(io::Error::other)?.into_parts();
+        // closing early would make the application log a failed write
+        if let Err(error) = read_response(Response::new(body), MAX_BODY).await {
+            tracing::trace!(port, %error, "ignoring the rest of the response to a probe");
+        }
+        Ok(Response::from_parts(head, ()))
     }
 }
 

@@ -5,17 +5,19 @@
 //! for a limited time: an attacker who blocks the issuer may have stolen a key. Each source has its
 //! own task, off the data path.
 
+mod error;
 mod fetch;
 mod metrics;
 #[cfg(test)]
 mod tests;
 
-pub use fetch::{JwksFetchError, ServerTrust, parse_certificates};
+pub use error::{CaCertificatesError, JwksFetchError, OidcDiscoveryError};
+pub use fetch::{ServerTrust, parse_certificates};
 pub use metrics::JwksMetrics;
 
 use causeway_jwt::Jwks;
-use causeway_model::{JwksUri, KeySource};
-use causeway_runtime::Tasks;
+use causeway_model::{Backoff, JwksUri, KeySource};
+use causeway_runtime::{InSpan, Tasks, log_span};
 use fetch::{FETCH_TIMEOUT, JwksFetcher};
 use prometheus_client::metrics::gauge::Gauge;
 use rand::RngExt;
@@ -114,10 +116,12 @@ impl JwksClient {
         let end = self.tasks.token();
         self.tasks.spawn_on(&self.runtime, format!("keys {uri}"), async move {
             let unused = reader.state_tx.clone();
+            let server = reader.source.location.uri().server().clone();
+            let span = || log_span!("keys", %server);
             tokio::select! {
                 () = end.cancelled() => {}
                 () = unused.closed() => {}
-                () = reader.run(refresh_requests) => {}
+                () = reader.run(refresh_requests).in_span(span) => {}
             }
         });
         Arc::new(JwksSubscription { uri, state, requested_fetch })
@@ -195,7 +199,7 @@ impl JwksRefresher {
     async fn run(self, mut requested_fetch: watch::Receiver<u64>) {
         // Digest and time of the last successful response.
         let mut last: Option<(_, Instant)> = None;
-        let mut backoff = self.refresh.initial_backoff;
+        let mut backoff = Backoff::new(self.refresh.initial_backoff, self.refresh.min_interval);
         let mut failing = None;
         loop {
             let fetched = self.fetcher.fetch(&self.source).await;
@@ -218,8 +222,9 @@ impl JwksRefresher {
                         );
                     }
                     self.publish_result(Ok(changed.then_some(keys)));
-                    (last, backoff) =
-                        (Some((digest, Instant::now())), self.refresh.initial_backoff);
+                    tracing::debug!(changed, bytes = text.len(), "fetched the keys");
+                    last = Some((digest, Instant::now()));
+                    backoff.reset();
                     self.refresh.min_interval
                 }
                 Err(error) => {
@@ -233,9 +238,10 @@ impl JwksRefresher {
                     {
                         self.expire_keys();
                     }
-                    let cooldown = backoff;
-                    backoff = (backoff * 2).min(self.refresh.min_interval);
-                    cooldown.mul_f64(rand::rng().random_range(0.5..=1.0))
+                    let delay =
+                        Backoff::jitter(backoff.next_exact_delay(), 0.5..=1.0, rand::random());
+                    log_retry(&error, delay);
+                    delay
                 }
             };
             sleep(cooldown).await;
@@ -244,11 +250,9 @@ impl JwksRefresher {
                 let interval = self.refresh.interval.mul_f64(rand::rng().random_range(1.0..=2.0));
                 let fetch_count = self.state_tx.borrow().fetch_count;
                 // A refresh requested during the cooldown ends this wait at once.
-                let _ = timeout(
-                    interval.saturating_sub(cooldown),
-                    requested_fetch.wait_for(|&requested_fetch| requested_fetch > fetch_count),
-                )
-                .await;
+                let requested = requested_fetch.wait_for(|&requested| requested > fetch_count);
+                let on_demand = timeout(interval.saturating_sub(cooldown), requested).await.is_ok();
+                tracing::debug!(on_demand, "refreshing the keys");
             }
         }
     }
@@ -300,6 +304,16 @@ impl JwksRefresher {
         }
         FailingIssuerGuard::new(&self.metrics.failing)
     }
+}
+
+/// Logs every failure, unlike the warning. It omits URLs, whose query may be secret.
+fn log_retry(error: &JwksFetchError, delay: Duration) {
+    let cause = match error {
+        JwksFetchError::Status { status, .. } => status.to_string(),
+        JwksFetchError::Discovery { cause, .. } => cause.to_string(),
+        other => other.to_string(),
+    };
+    tracing::debug!(reason = error.reason(), cause, ?delay, "cannot fetch the keys, retrying");
 }
 
 /// Keeps the gauge incremented until dropped.

@@ -1,28 +1,25 @@
 //! Opens the TLS connections that tunnels run on.
 
 use super::TunnelMetrics;
-use super::proxy::{ProxyClient, ProxyError, TunnelProxy};
-use crate::happy_eyeballs::resolve;
+use super::proxy::TunnelProxy;
 use crate::udp::{canonical, select_source};
+use causeway_http_client::happy_eyeballs::{ATTEMPT_DELAY, race};
+use causeway_http_client::proxy::{ProxyClient, ProxyError};
 use causeway_identity::{tunnel_client_config, tunnel_server_config};
 use causeway_wire::alpn;
 use rustls::pki_types::ServerName;
 use socket2::SockRef;
-use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
 use std::time::Duration;
 use tokio::net::{TcpSocket, TcpStream};
-use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 
 /// Tried after a gateway's own port, because restrictive networks often allow only this one.
 const HTTPS_PORT: u16 = 443;
-/// Delay before the next address is tried in parallel (RFC 8305 section 5).
-const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
-/// Timeout of the TCP and TLS handshakes together, and of each step through a proxy.
+/// Timeout of the TCP and TLS handshakes together.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Unsent bytes in the kernel. The rest waits in the tunnel's queue, where probes can pass it.
 const MAX_UNSENT: u32 = 256 << 10;
@@ -71,7 +68,7 @@ impl TunnelDialer {
         let Some(&first) = addrs.first() else { return direct.await };
         let attempt = proxy.begin(first);
         let mut proxied = pin!(async {
-            let client = proxy.client.clone()?;
+            let client = proxy.settings.client()?;
             sleep(ATTEMPT_DELAY).await;
             race(targets(&addrs), |to| connect_through(client.clone(), to)).await.map_err(first_of)
         });
@@ -108,54 +105,13 @@ fn targets(addrs: &[SocketAddr]) -> Vec<SocketAddr> {
     targets
 }
 
-/// Returns the first success of staggered attempts, or their errors in the order of `targets`.
-async fn race<T: Send + 'static, E: Send + 'static, F>(
-    targets: Vec<SocketAddr>,
-    attempt: impl Fn(SocketAddr) -> F,
-) -> Result<T, Vec<E>>
-where
-    F: Future<Output = Result<T, E>> + Send + 'static,
-{
-    let mut targets = targets.into_iter().enumerate();
-    let mut attempts = JoinSet::new();
-    let mut errors = BTreeMap::new();
-    loop {
-        match targets.next() {
-            Some((index, to)) => {
-                let attempt = Box::pin(attempt(to));
-                attempts.spawn(async move { (index, attempt.await) });
-            }
-            None if attempts.is_empty() => return Err(errors.into_values().collect()),
-            None => {}
-        }
-        tokio::select! {
-            Some(Ok((index, ended))) = attempts.join_next() => match ended {
-                Ok(stream) => return Ok(stream),
-                Err(error) => _ = errors.insert(index, error),
-            },
-            () = sleep(ATTEMPT_DELAY), if targets.len() > 0 => {}
-            else => {}
-        }
-    }
-}
-
 /// The error of the preferred address. Those of the others, such as port 443, are expected.
 fn first_of(errors: Vec<ProxyError>) -> ProxyError {
     errors.into_iter().next().unwrap_or_else(|| ProxyError::Unreachable("no address".to_owned()))
 }
 
 async fn connect_through(proxy: ProxyClient, to: SocketAddr) -> Result<DialedStream, ProxyError> {
-    let late = || format!("no response within {} s", HANDSHAKE_TIMEOUT.as_secs());
-    let unreachable = |error: io::Error| ProxyError::Unreachable(error.to_string());
-    let reach = async {
-        let addrs = resolve(&proxy.addr).await.map_err(unreachable)?;
-        let attempt = |addr| async move { TcpStream::connect(addr).await.map_err(unreachable) };
-        race(addrs, attempt).await.map_err(first_of)
-    };
-    let mut tcp =
-        timeout(HANDSHAKE_TIMEOUT, reach).await.map_err(|_| ProxyError::Unreachable(late()))??;
-    let response = timeout(HANDSHAKE_TIMEOUT, proxy.request(&mut tcp, to)).await;
-    response.map_err(|_| ProxyError::NotConnected(late()))??;
+    let tcp = proxy.connect(&to.into()).await?;
     in_time(handshake(tcp, to)).await.map_err(|error| ProxyError::Handshake(error.to_string()))
 }
 
@@ -216,9 +172,15 @@ fn require_alpn(protocol: Option<&[u8]>) -> io::Result<()> {
 /// Failures only cost speed. BBR tolerates loss, if the host allows it.
 fn tune(tcp: &TcpStream) {
     let socket = SockRef::from(tcp);
-    let _ = socket.set_tcp_nodelay(true);
+    if let Err(error) = socket.set_tcp_nodelay(true) {
+        tracing::debug!(%error, "cannot set TCP_NODELAY on a tunnel");
+    }
     #[cfg(target_os = "linux")]
-    let _ = socket.set_tcp_notsent_lowat(MAX_UNSENT);
+    if let Err(error) = socket.set_tcp_notsent_lowat(MAX_UNSENT) {
+        tracing::debug!(%error, "cannot limit the unsent data of a tunnel");
+    }
     #[cfg(target_os = "linux")]
-    let _ = socket.set_tcp_congestion(b"bbr");
+    if let Err(error) = socket.set_tcp_congestion(b"bbr") {
+        tracing::debug!(%error, "a tunnel keeps the default congestion control");
+    }
 }

@@ -2,26 +2,20 @@
 //!
 //! Like the environment, this state belongs to the process.
 
-mod client;
 mod error;
-mod no_proxy;
 
-pub(super) use client::ProxyClient;
-pub(super) use error::ProxyError;
 pub use error::ProxyFailure;
 
 use crate::happy_eyeballs::resolve;
 use crate::udp::canonical;
+use causeway_http_client::proxy::{ProxyError, ProxySettings};
 use causeway_model::HostPort;
-use no_proxy::NoProxy;
 use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 
-/// The first of these variables that is not empty names the proxy.
-const VARIABLES: [&str; 4] = ["HTTPS_PROXY", "https_proxy", "ALL_PROXY", "all_proxy"];
 /// Maximum entries in each list of the state, because peers choose the addresses.
 const MAX_ENTRIES: usize = 1024;
 
@@ -45,10 +39,7 @@ pub async fn proxy_failure(addr: SocketAddr) -> Option<ProxyFailure> {
 }
 
 pub(super) struct TunnelProxy {
-    variable: &'static str,
-    /// An unusable URL is only an error once a tunnel needs it: it may be meant for other programs.
-    pub(super) client: Result<ProxyClient, ProxyError>,
-    no_proxy: NoProxy,
+    pub(super) settings: ProxySettings,
     state: Mutex<TunnelProxyState>,
 }
 
@@ -62,36 +53,25 @@ struct TunnelProxyState {
 
 impl TunnelProxy {
     pub(super) fn from_environment() -> Option<&'static Self> {
-        static PROXY: LazyLock<Option<TunnelProxy>> = LazyLock::new(|| {
-            TunnelProxy::new(|name| Some(std::env::var_os(name)?.to_string_lossy().into_owned()))
-        });
+        static PROXY: LazyLock<Option<TunnelProxy>> =
+            LazyLock::new(|| ProxySettings::from_environment().cloned().map(TunnelProxy::new));
         PROXY.as_ref()
     }
 
-    fn new(environment: impl Fn(&str) -> Option<String>) -> Option<Self> {
-        let get = |name| environment(name).filter(|value| !value.trim().is_empty());
-        let (variable, url) = VARIABLES.into_iter().find_map(|name| Some((name, get(name)?)))?;
-        let no_proxy = get("NO_PROXY").or_else(|| get("no_proxy")).unwrap_or_default();
-        Some(Self {
-            variable,
-            client: url.trim().parse(),
-            no_proxy: NoProxy::new(&no_proxy),
-            state: Mutex::default(),
-        })
+    fn new(settings: ProxySettings) -> Self {
+        Self { settings, state: Mutex::default() }
     }
 
     pub(super) fn applies_to(&self, addr: SocketAddr) -> bool {
         let addr = canonical(addr);
         // the synthetic addresses of transit and tunnels are multicast
-        !(addr.ip().is_loopback()
-            || addr.ip().is_unspecified()
-            || addr.ip().is_multicast()
-            || self.no_proxy.matches(&addr.into())
-            || self.state().excluded_by_name.contains(&(addr, ())))
+        !addr.ip().is_multicast()
+            && self.settings.applies_to(&addr.into())
+            && !self.state().excluded_by_name.contains(&(addr, ()))
     }
 
     fn record_name(&self, host: &HostPort, addrs: &[SocketAddr]) {
-        if self.no_proxy.matches(host) {
+        if !self.settings.applies_to(host) {
             for addr in addrs {
                 remember(&mut self.state().excluded_by_name, canonical(*addr), ());
             }
@@ -138,11 +118,7 @@ impl ProxyAttempt<'_> {
     }
 
     pub(super) fn fail(self, error: ProxyError) -> ProxyFailure {
-        let failure = ProxyFailure {
-            variable: self.proxy.variable,
-            proxy: self.proxy.client.as_ref().ok().map(|client| client.addr.clone()),
-            error: error.clone(),
-        };
+        let failure = ProxyFailure(self.proxy.settings.failure(error.clone()));
         let mut state = self.proxy.state();
         if !state.logged.iter().any(|(logged, _)| *logged == error) {
             remember(&mut state.logged, error, self.addr);

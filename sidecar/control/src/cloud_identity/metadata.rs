@@ -1,22 +1,18 @@
 //! Plain HTTP requests to the instance metadata service, with time and size limits and no
-//! redirects.
+//! redirects. They never use a proxy, which would return the identity of its own machine.
 
 use bytes::Bytes;
+use causeway_http_client::{
+    HttpClient, HttpClientError, HttpDeadline, HttpProtocol, read_response,
+};
 use causeway_wire::evidence::Evidence;
 use http::header::HOST;
-use http::{Request, StatusCode, request};
-use http_body_util::{BodyExt, Empty, LengthLimitError, Limited};
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
+use http::{Request, Response, StatusCode, request};
 use std::net::SocketAddr;
 use std::time::Duration;
-use tokio::net::TcpStream;
-use tokio::time::timeout;
 
 /// Timeout for one request. The service is on or close to this host.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum size of a response head, in bytes.
-const MAX_HEAD_SIZE: usize = 16 * 1024;
 /// Maximum number of characters quoted from an error response.
 const MAX_ERROR_EXCERPT: usize = 300;
 
@@ -52,16 +48,10 @@ pub(super) async fn fetch(
     request: request::Builder,
 ) -> Result<String, MetadataError> {
     let failed = |cause: String| MetadataError::new(path, cause);
-    let request = request.header(HOST, service.to_string()).body(Empty::<Bytes>::new());
-    let request = request.map_err(|error| failed(error.to_string()))?;
-    let response = timeout(TIMEOUT, round_trip(service, request)).await;
-    let (status, body) = response
-        .map_err(|_| failed(format!("no response within {TIMEOUT:?}")))?
-        .map_err(|cause| match cause.is::<LengthLimitError>() {
-        true => failed(format!("the response is larger than {} bytes", Evidence::MAX_LEN)),
-        false => failed(cause.to_string()),
-    })?;
-    let text = String::from_utf8(body.to_vec())
+    let response = HttpDeadline::after(TIMEOUT).run(round_trip(service, request)).await;
+    let response = response.map_err(|error| failed(error.to_string()))?;
+    let status = response.status();
+    let text = String::from_utf8(response.into_body().into())
         .map_err(|_| failed("the response is not valid UTF-8".to_owned()));
     if status == StatusCode::OK {
         return text;
@@ -79,24 +69,10 @@ pub(super) async fn fetch(
 
 async fn round_trip(
     service: SocketAddr,
-    request: Request<Empty<Bytes>>,
-) -> Result<(StatusCode, Bytes), Box<dyn std::error::Error + Send + Sync>> {
-    let stream = TcpStream::connect(service).await?;
-    let (mut sender, connection) =
-        http1::Builder::new().max_buf_size(MAX_HEAD_SIZE).handshake(TokioIo::new(stream)).await?;
-    let reply = async {
-        let response = sender.send_request(request).await?;
-        let status = response.status();
-        let body = Limited::new(response.into_body(), Evidence::MAX_LEN).collect().await?;
-        Ok((status, body.to_bytes()))
-    };
-    let driver = async {
-        // connection errors are reported through the response future
-        let _ = connection.await;
-        std::future::pending().await
-    };
-    tokio::select! {
-        reply = reply => reply,
-        never = driver => never,
-    }
+    request: request::Builder,
+) -> Result<Response<Bytes>, HttpClientError> {
+    let request = request.header(HOST, service.to_string()).body(Bytes::new());
+    let request = request.map_err(HttpClientError::InvalidRequest)?;
+    let mut connection = HttpClient::new(HttpProtocol::Http1).connect_directly(service).await?;
+    read_response(connection.send(request).await?, Evidence::MAX_LEN).await
 }

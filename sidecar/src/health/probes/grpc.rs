@@ -2,10 +2,9 @@
 
 use crate::access_log::grpc_status;
 use bytes::Bytes;
-use causeway_http::{AppConnectionPool, AppSender, InterimResponses};
+use causeway_http_client::{HttpClient, HttpProtocol, read_response};
 use http::Request;
 use http::header::{CONTENT_TYPE, TE};
-use http_body_util::{BodyExt, Full, Limited};
 use std::io::{self, Error};
 use std::net::SocketAddr;
 use tokio::net::TcpStream;
@@ -20,17 +19,14 @@ pub(super) async fn check(tcp: TcpStream, addr: SocketAddr, service: &str) -> io
     let request = Request::post(format!("http://{addr}/grpc.health.v1.Health/Check"))
         .header(CONTENT_TYPE, "application/grpc")
         .header(TE, "trailers")
-        .body(Full::new(request_body(service)?))
+        .body(request_body(service)?)
         .map_err(Error::other)?;
-    let pool = AppConnectionPool::default();
-    let AppSender::Http2(stream) = pool.add_http2(&(), tcp, ()).await.map_err(Error::other)? else {
-        return Err(Error::other("the application does not support HTTP/2"));
-    };
-    let response = stream.send(request, &InterimResponses::default()).await;
-    let (head, body) = response.map_err(|failed| Error::other(failed.error))?.into_parts();
-    let body = Limited::new(body, super::MAX_BODY).collect().await.map_err(Error::other)?;
-    let status = grpc_status(body.trailers().unwrap_or(&head.headers));
-    let is_serving = body.to_bytes().get(PREFIX..).is_some_and(|rest| rest.starts_with(&SERVING));
+    let client = HttpClient::new(HttpProtocol::Http2);
+    let mut connection = client.connect_over(tcp).await.map_err(Error::other)?;
+    let response = connection.send(request).await.map_err(Error::other)?;
+    let response = read_response(response, super::MAX_BODY).await.map_err(Error::other)?;
+    let status = grpc_status(response.headers());
+    let is_serving = response.body().get(PREFIX..).is_some_and(|rest| rest.starts_with(&SERVING));
     match status {
         Some(0) if is_serving => Ok(()),
         Some(0) => Err(Error::other("the application's gRPC health status is not SERVING")),

@@ -1,6 +1,7 @@
 //! The fallback through an HTTP proxy. All addresses are in the test's network namespace.
 
 use super::{Firewall, SERVICE, TUNNELS, Transfer, sidecars, wait_transport};
+use crate::end_user_tokens::assert_keys_are_fetched;
 use causeway_test_mesh::{Mesh, SOON, Service, wait_until};
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -9,6 +10,8 @@ use std::thread::spawn;
 /// Not loopback addresses, for which no proxy is used.
 const OUTSIDE: Ipv4Addr = Ipv4Addr::new(10, 9, 0, 1);
 const INSIDE: Ipv4Addr = Ipv4Addr::new(10, 9, 1, 1);
+/// Has no route. The proxy takes it for another address of `OUTSIDE`.
+const BEHIND_PROXY: Ipv4Addr = Ipv4Addr::new(10, 9, 2, 1);
 const WARNING: &str = "cannot reach a gateway directly or through the proxy";
 
 /// A network that drops `protocols` between the inside, 10.9.1.0/24, and the outside.
@@ -37,9 +40,12 @@ fn serve(mut client: TcpStream) -> io::Result<()> {
     if !head.iter().any(|line| line == "Proxy-Authorization: Basic bWU6c2VjcmV0") {
         return client.write_all(b"HTTP/1.1 407 Proxy Authentication Required\r\n\r\n");
     }
-    let to: SocketAddr = head[0].split(' ').nth(1).unwrap().parse().unwrap();
+    let mut to: SocketAddr = head[0].split(' ').nth(1).unwrap().parse().unwrap();
     if to.port() != 443 {
         return client.write_all(b"HTTP/1.1 403 Forbidden\r\n\r\n");
+    }
+    if to.ip() == BEHIND_PROXY {
+        to.set_ip(OUTSIDE.into());
     }
     let server = TcpStream::connect(to)?;
     client.write_all(b"HTTP/1.1 200 OK\r\n\r\n")?;
@@ -68,6 +74,22 @@ fn gateways_and_sidecars_connect_through_a_proxy() {
     firewall.drop_packets(&format!("ip saddr {} ip daddr {OUTSIDE}", client.ip));
     wait_until(SOON, "the sidecar has a tunnel", || client.scrape().sum(TUNNELS, "") >= 1.0);
     transfer.finish();
+}
+
+#[test]
+fn an_issuers_keys_are_fetched_through_a_proxy() {
+    let Some(_firewall) = network("keys_through_a_proxy", "tcp") else { return };
+    let url = format!("http://me:secret@{}", start_proxy());
+    let mesh = Mesh::new("proxy-keys").with_env("HTTPS_PROXY", &url);
+    assert_keys_are_fetched(&mesh, &BEHIND_PROXY.to_string(), (OUTSIDE, 443).into());
+}
+
+#[test]
+fn an_issuer_that_the_proxy_refuses_is_reached_directly() {
+    let Some(_firewall) = network("keys_without_the_proxy", "tcp") else { return };
+    let url = format!("http://me:secret@{}", start_proxy());
+    let mesh = Mesh::new("proxy-own-keys").with_env("HTTPS_PROXY", &url);
+    assert_keys_are_fetched(&mesh, &OUTSIDE.to_string(), (OUTSIDE, 6443).into());
 }
 
 #[test]

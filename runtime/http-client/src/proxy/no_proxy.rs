@@ -5,6 +5,7 @@ use causeway_model::HostPort;
 use ipnet::IpNet;
 use std::net::IpAddr;
 
+#[derive(Clone)]
 pub(super) struct NoProxy(String);
 
 impl NoProxy {

@@ -1,20 +1,25 @@
 //! The proxy's URL, and the CONNECT request (RFC 9110 section 9.3.6).
 
 use super::error::ProxyError;
+use crate::happy_eyeballs::connect_tcp;
 use causeway_model::HostPort;
 use data_encoding::BASE64;
 use percent_encoding::percent_decode_str;
-use std::net::SocketAddr;
 use std::str::FromStr;
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
 
 /// Maximum bytes of a response's head, including interim responses.
 const MAX_RESPONSE_BYTES: usize = 16 << 10;
+/// Timeout for reaching the proxy, and again for its response.
+const STEP_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Not `Debug`, because it holds the password.
+/// Opens connections through a proxy. Not `Debug`, because it holds the password.
 #[derive(Clone)]
-pub(crate) struct ProxyClient {
-    pub(crate) addr: HostPort,
+pub struct ProxyClient {
+    pub(super) addr: HostPort,
     /// Encoded for Basic authentication (RFC 7617).
     credentials: Option<String>,
 }
@@ -39,11 +44,26 @@ impl FromStr for ProxyClient {
 }
 
 impl ProxyClient {
+    /// Returns a connection that the proxy relays to `to`. The proxy resolves the name.
+    ///
+    /// # Errors
+    /// The proxy is unreachable, refuses, or cannot reach `to`.
+    pub async fn connect(&self, to: &HostPort) -> Result<TcpStream, ProxyError> {
+        let late = || format!("no response within {} s", STEP_TIMEOUT.as_secs());
+        let mut tcp = timeout(STEP_TIMEOUT, connect_tcp((self.addr.host(), self.addr.port())))
+            .await
+            .map_err(|_| ProxyError::Unreachable(late()))?
+            .map_err(|error| ProxyError::Unreachable(error.to_string()))?;
+        let response = timeout(STEP_TIMEOUT, self.request(&mut tcp, to)).await;
+        response.map_err(|_| ProxyError::NotConnected(late()))??;
+        Ok(tcp)
+    }
+
     /// Asks the proxy at the other end of `stream` to connect it to `to`.
-    pub(crate) async fn request(
+    pub(super) async fn request(
         &self,
         stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
-        to: SocketAddr,
+        to: &HostPort,
     ) -> Result<(), ProxyError> {
         let mut request = format!("CONNECT {to} HTTP/1.1\r\nHost: {to}\r\n");
         if let Some(credentials) = &self.credentials {
