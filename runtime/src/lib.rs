@@ -42,7 +42,7 @@ pub use handover::{
     HandoverError, HandoverListener, HandoverSet, HandoverSocket, Predecessor, Successor, take_over,
 };
 pub use https::serve_https;
-pub use logs::{LogError, LogFormat, init_logs};
+pub use logs::{InSpan, LogError, LogFormat, init_logs};
 pub use metrics::Metrics;
 pub use readiness::{Readiness, ReadyGuard};
 pub use runtimes::{DataRuntime, control_runtime};

@@ -8,21 +8,26 @@ mod aliases;
 mod escape;
 mod filter_override;
 mod line_format;
+mod spans;
 
-pub use access_log_queue::{flush_access_lines, register_metrics, write_access_line};
+pub use access_log_queue::{
+    flush_access_lines, queue_debug_lines, register_metrics, write_access_line,
+};
 pub use aliases::shown_target;
 pub use escape::{escape_invisible, is_invisible};
 pub use filter_override::{check_filter, current_filter, override_filter};
 pub use line_format::set_access_format;
+pub use spans::{InSpan, SPAN_TARGET, SpannedFuture, current_span, enter_span, is_debug_enabled};
 
 use access_log_queue::STDERR;
 use derive_more::Display;
-use line_format::SelectedFormat;
+use line_format::format_layers;
 use serde::{Deserialize, Serialize};
 use std::str::FromStr;
+use tracing::level_filters::LevelFilter;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::{SubscriberInitExt, TryInitError};
-use tracing_subscriber::{EnvFilter, fmt, reload};
+use tracing_subscriber::{EnvFilter, reload};
 
 /// The default filter: `info` for Causeway and mostly `warn` for libraries.
 pub const DEFAULT_FILTER: &str = "info";
@@ -126,20 +131,8 @@ pub fn init_logs(filter: Option<&str>, format: LogFormat) -> Result<(), LogError
     let (from, given) = select_filter([filter.map(str::to_owned), variable(1), variable(2)]);
     // disabled statements stay free, because their call sites cache the filter's decision
     let (filter, handle) = reload::Layer::new(parse_filter(from, &given)?);
-    // otherwise a failed write is reported with `eprintln!`, which panics in the task that logs
-    let text = fmt::layer().with_writer(STDERR.clone()).log_internal_errors(false);
-    let text = text.with_ansi(STDERR.has_colors).map_event_format(|formatter| SelectedFormat {
-        formatter: formatter.with_ansi(STDERR.has_colors),
-        format: LogFormat::Text,
-        default: format,
-    });
-    let json = fmt::layer().with_writer(STDERR.clone()).log_internal_errors(false);
-    let json = json.json().flatten_event(true).map_event_format(|formatter| SelectedFormat {
-        formatter,
-        format: LogFormat::Json,
-        default: format,
-    });
-    tracing_subscriber::registry().with(filter).with(text).with(json).try_init()?;
+    let layers = format_layers(STDERR.clone(), format, STDERR.has_colors);
+    tracing_subscriber::registry().with(filter).with(layers).try_init()?;
     filter_override::install(handle, given);
     Ok(())
 }
@@ -153,12 +146,30 @@ fn select_filter(given: [Option<String>; 3]) -> (&'static str, String) {
 }
 
 fn parse_filter(from: &'static str, filter: &str) -> Result<EnvFilter, LogError> {
-    let extended = aliases::with_aliases(&with_libraries(filter));
-    EnvFilter::builder().parse(extended).map_err(|error| LogError::Filter {
-        from,
-        problem: error.to_string(),
-        filter: filter.to_owned(),
-    })
+    let parse = |directives: &str| {
+        EnvFilter::builder().parse(directives).map_err(|error| LogError::Filter {
+            from,
+            problem: error.to_string(),
+            filter: filter.to_owned(),
+        })
+    };
+    let extended = aliases::with_aliases(&with_libraries(&limit_debug_to_causeway(filter)));
+    let parsed = parse(&extended)?;
+    if parsed.max_level_hint() < Some(LevelFilter::DEBUG) {
+        return Ok(parsed);
+    }
+    parse(&format!("{SPAN_TARGET}=debug,{extended}"))
+}
+
+/// Turns a global `debug` into `info` for libraries, which would log every frame and heartbeat.
+fn limit_debug_to_causeway(filter: &str) -> String {
+    let parts = filter.split(',').map(str::trim).filter(|part| !part.is_empty());
+    let global = parts.rev().find_map(|part| part.parse::<LevelFilter>().ok());
+    if global != Some(LevelFilter::DEBUG) {
+        return filter.to_owned();
+    }
+    // a later directive replaces an earlier one for the same target
+    format!("causeway=debug,{filter},info")
 }
 
 /// If `filter` sets a global `info` or `warn`, appends the [`LIBRARY_DIRECTIVES`] for libraries
@@ -194,7 +205,7 @@ mod tests {
     #[test]
     fn filter_precedence_is_flag_then_causeway_log_then_rust_log() {
         let chosen = |given| selected(given).unwrap().to_string();
-        assert_eq!(chosen([some("debug"), some("warn"), some("error")]), "debug");
+        assert_eq!(chosen([some("a=info"), some("warn"), some("error")]), "a=info");
         assert_eq!(chosen([None, some("off"), some("error")]), "off");
         assert_eq!(chosen([None, some(" "), some("error")]), "error");
         assert!(chosen([None, None, None]).contains("quinn=warn"));

@@ -3,7 +3,8 @@
 //! A dedicated thread drains the queue. When it is full, lines are dropped and counted. Other log
 //! lines are rare and written synchronously, so a failing process does not lose its last messages.
 //! They are queued only while that thread is writing, because they would have to wait for it.
-//! Part of the queue is reserved for them.
+//! Part of the queue is reserved for them. A process that logs debug lines for each request queues
+//! those too, and drops them first.
 
 use super::escape::escape_line;
 use crate::metrics::Metrics;
@@ -14,7 +15,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
-use tracing::Metadata;
+use tracing::{Level, Metadata};
 use tracing_subscriber::fmt::MakeWriter;
 
 /// The log target whose lines are queued.
@@ -48,6 +49,11 @@ pub fn write_access_line(mut line: Vec<u8>) {
     STDERR.enqueue(escape_line(line, &[]), LineKind::Access);
 }
 
+/// Queues debug and trace lines from now on. Call [`flush_access_lines`] before the process exits.
+pub fn queue_debug_lines() {
+    STDERR.state.queues_debug.store(true, Relaxed);
+}
+
 /// Blocks until the queued lines are written, for at most `timeout`.
 pub fn flush_access_lines(timeout: Duration) {
     let start = Instant::now();
@@ -77,6 +83,7 @@ pub(super) struct LogSink {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum LineKind {
     Access,
+    Debug,
     Other,
 }
 
@@ -87,6 +94,7 @@ struct LogQueueState {
     pending: AtomicUsize,
     /// Whether the thread is writing, and therefore possibly blocked.
     writing: AtomicBool,
+    queues_debug: AtomicBool,
 }
 
 /// The writer for one log line.
@@ -106,7 +114,11 @@ impl LogSink {
         let thread = std::thread::Builder::new().name("access-log".to_owned());
         match thread.spawn(move || write_out(&queued, &state, io::stderr())) {
             Ok(_) => lines,
-            Err(_) => Self { queue: None, ..lines },
+            Err(error) => {
+                // this sink is needed to log anything
+                let _ = writeln!(io::stderr(), "cannot start a thread, so logs may block: {error}");
+                Self { queue: None, ..lines }
+            }
         }
     }
 
@@ -136,7 +148,11 @@ impl LogSink {
             return;
         };
         let pending = self.state.pending.fetch_add(1, Relaxed);
-        let has_room = kind == LineKind::Other || pending < self.access_limit;
+        let has_room = match kind {
+            LineKind::Debug => pending < self.access_limit / 2,
+            LineKind::Access => pending < self.access_limit,
+            LineKind::Other => true,
+        };
         if !has_room || queue.try_send(line).is_err() {
             self.state.pending.fetch_sub(1, Relaxed);
             self.state.dropped.inc();
@@ -186,7 +202,12 @@ impl<'a> MakeWriter<'a> for LogSink {
     }
 
     fn make_writer_for(&'a self, metadata: &Metadata<'_>) -> LogLineWriter<'a> {
-        self.line(metadata.target())
+        let mut line = self.line(metadata.target());
+        if *metadata.level() >= Level::DEBUG && self.state.queues_debug.load(Relaxed) {
+            line.sink = Some(self);
+            line.kind = LineKind::Debug;
+        }
+        line
     }
 }
 
@@ -233,6 +254,21 @@ mod tests {
         write_out(&queued, &state, &mut out);
         assert_eq!(out, b"line 0;line 1;an error;");
         assert_eq!((state.dropped.get(), state.pending.load(Relaxed)), (3, 0));
+    }
+
+    #[test]
+    fn queued_debug_lines_leave_room_for_the_access_log() {
+        let (lines, queued) = LogSink::new(4);
+        lines.state.queues_debug.store(true, Relaxed);
+        let format = tracing_subscriber::fmt().with_max_level(Level::DEBUG);
+        tracing::subscriber::with_default(format.with_writer(lines).finish(), || {
+            for _ in 0..10 {
+                tracing::debug!("a decision");
+            }
+            tracing::info!(target: "access", "a request");
+        });
+        let is_debug = queued.try_iter().map(|line| line.ends_with(b"a decision\n"));
+        assert_eq!(is_debug.collect::<Vec<_>>(), [true, true, false]);
     }
 
     #[test]
