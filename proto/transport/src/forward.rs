@@ -46,7 +46,9 @@ impl ForwardSocket {
     fn bind(addr: SocketAddr, port_use: PortUse) -> io::Result<Self> {
         let socket = udp::bind(addr, port_use)?;
         // a failure is not fatal: `causeway check` reports the granted sizes
-        let _ = udp::enlarge_buffers(&socket);
+        if let Err(error) = udp::enlarge_buffers(&socket) {
+            tracing::debug!(%error, "cannot enlarge the socket buffers");
+        }
         let socket: UdpSocket = socket.into();
         let state = UdpSocketState::new((&socket).into())?;
         let local = socket.local_addr()?;

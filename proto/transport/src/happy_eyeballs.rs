@@ -83,17 +83,21 @@ pub async fn race_targets<T: Send + 'static, E: Display>(
             None => {}
         }
         tokio::select! {
-            Some(Ok((target, ended))) = attempts.join_next() => {
-                let cause = match ended {
-                    Ok(Ok(connection)) => return Ok((target, connection)),
-                    Ok(Err(error)) => HandshakeAttemptError::Closed(error),
-                    Err(_) => HandshakeAttemptError::Timeout(attempt_timeout),
-                };
-                causes.push((target, cause));
-            }
-            () = sleep(attempt_delay), if waiting.len() > 0 => {}
-            else => {}
-        }
+                    Some(Ok((target, ended))) = attempts.join_next() => {
+                        let cause = match ended {
+                            Ok(Ok(connection)) => return Ok((target, connection)),
+                            Ok(Err(error)) => HandshakeAttemptError::Closed(error),
+                            Err(_) => HandshakeAttemptError::Timeout(attempt_timeout),
+                        };
+                        tracing::debug!(
+                            %cause, untried = waiting.len(),
+                            "a handshake attempt failed"
+                        );
+        causes.push((target, cause));
+                    }
+                    () = sleep(attempt_delay), if waiting.len() > 0 => {}
+                    else => {}
+                }
     }
 }
 

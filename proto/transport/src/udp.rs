@@ -49,10 +49,15 @@ pub(crate) fn enlarge_buffers(socket: &Socket) -> io::Result<()> {
 /// may allow less.
 #[cfg(target_os = "linux")]
 pub(crate) fn route_datagram_size(local: SocketAddr, to: SocketAddr) -> Option<u16> {
-    // connecting a UDP socket sends nothing
-    let socket = bind(SocketAddr::new(local.ip(), 0), PortUse::Exclusive).ok()?;
-    socket.connect(&to.into()).ok()?;
-    let mtu = if local.is_ipv4() { ip_mtu(&socket) } else { ipv6_mtu(&socket) };
+    let read_mtu = || -> io::Result<u32> {
+        // connecting a UDP socket sends nothing
+        let socket = bind(SocketAddr::new(local.ip(), 0), PortUse::Exclusive)?;
+        socket.connect(&to.into())?;
+        Ok(if local.is_ipv4() { ip_mtu(&socket)? } else { ipv6_mtu(&socket)? })
+    };
+    let mtu = read_mtu().inspect_err(|error| {
+        tracing::debug!(%to, %error, "cannot read the MTU of a route");
+    });
     Some(u16::try_from(mtu.ok()?.saturating_sub(IP_AND_UDP_HEADERS)).unwrap_or(u16::MAX))
 }
 
@@ -64,9 +69,15 @@ pub(crate) fn route_datagram_size(_local: SocketAddr, _to: SocketAddr) -> Option
 
 /// The source address that the kernel selects for `to`, if there is a route. Nothing is sent.
 pub fn source_towards(to: SocketAddr) -> Option<IpAddr> {
-    let socket = Socket::new(Domain::for_address(to), Type::DGRAM, None).ok()?;
-    socket.connect(&to.into()).ok()?;
-    Some(socket.local_addr().ok()?.as_socket()?.ip()).filter(|ip| !ip.is_unspecified())
+    let read_source = || {
+        let socket = Socket::new(Domain::for_address(to), Type::DGRAM, None)?;
+        socket.connect(&to.into())?;
+        socket.local_addr()
+    };
+    let source = read_source().inspect_err(|error| {
+        tracing::debug!(%to, %error, "no source address");
+    });
+    Some(source.ok()?.as_socket()?.ip()).filter(|ip| !ip.is_unspecified())
 }
 
 /// Which of the local addresses `among` to send from: the one on the route to `to`, or else the

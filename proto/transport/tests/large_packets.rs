@@ -40,7 +40,7 @@ impl Upload {
             let setups = Arc::clone(&setups);
             let large = LargePackets::new(&endpoint, move || {
                 setups.fetch_add(1, Relaxed);
-                Some(Arc::clone(&tls))
+                Ok(Arc::clone(&tls))
             });
             let main = FlowControl::new(connection.clone(), &settings, &WindowBudget::new(0), true);
             let large = if is_on { large } else { None };
@@ -153,4 +153,22 @@ async fn another_identity_or_an_unwilling_peer_gets_normal_packets() {
         }
         assert_eq!(upload.setups.load(Relaxed) > 0, is_supported, "{account}");
     }
+}
+
+#[tokio::test]
+async fn a_failed_setup_logs_its_cause() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    // global, because call sites that other tests reach first would ignore a local one
+    tracing_subscriber::fmt()
+        .with_env_filter("causeway_transport::flow_control=debug")
+        .with_writer(Arc::new(file.reopen().unwrap()))
+        .init();
+    let is_logged = |cause| std::fs::read_to_string(file.path()).unwrap().contains(cause);
+    let mut upload = Upload::start("other", true).await;
+    while upload.setups.load(Relaxed) == 0 {
+        upload.advance().await;
+        assert!(upload.read < 1000 * MIB, "no setup has started");
+    }
+    until("the reader logs why", || is_logged("not the peer of the main connection")).await;
+    until("the writer logs why", || is_logged("the setup did not finish")).await;
 }

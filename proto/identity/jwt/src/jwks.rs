@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 #[derive(Clone, Debug, Default)]
 pub struct Jwks {
     keys: Vec<VerifyingKey>,
+    skipped: Vec<JwksError>,
 }
 
 #[derive(Deserialize)]
@@ -38,8 +39,8 @@ impl Jwks {
             .into_iter()
             .enumerate()
             .filter(|(_, key)| key.is_signing_key());
-        let set =
-            Self { keys: signing.map(|(at, key)| parse_key(at, key)).collect::<Result<_, _>>()? };
+        let keys = signing.map(|(at, key)| parse_key(at, key)).collect::<Result<_, _>>()?;
+        let set = Self { keys, skipped: Vec::new() };
         if set.is_empty() {
             return Err(JwksError::Empty);
         }
@@ -58,9 +59,19 @@ impl Jwks {
     /// The set is too large or malformed.
     pub fn parse_published(json: &[u8]) -> Result<Self, JwksError> {
         let keys = document(json, Self::MAX_PUBLISHED_LEN)?.into_iter();
-        Ok(Self {
-            keys: keys.filter(Jwk::is_signing_key).filter_map(|key| key.into_key().ok()).collect(),
-        })
+        let mut set = Self::default();
+        for (at, key) in keys.enumerate().filter(|(_, key)| key.is_signing_key()) {
+            match parse_key(at, key) {
+                Ok(key) => set.keys.push(key),
+                Err(error) => set.skipped.push(error),
+            }
+        }
+        Ok(set)
+    }
+
+    /// Why signing keys of a published set were skipped.
+    pub fn skipped(&self) -> &[JwksError] {
+        &self.skipped
     }
 
     /// Whether the set has no keys, so that no token verifies.

@@ -1,5 +1,6 @@
 //! The handshakes of connections with large packets. Only expected ones are accepted.
 
+use crate::error::{ConnectError, LargePacketError};
 use crate::overlay::{Overlay, fragmenting_addr};
 use crate::quinn_config::client_config;
 use crate::settings::TransportSettings;
@@ -63,20 +64,26 @@ impl LargePacketEndpoint {
         destination: Cid,
         tls: Arc<rustls::ClientConfig>,
         datagram_size: u16,
-    ) -> Option<Connection> {
+    ) -> Result<Connection, LargePacketError> {
         let transport = Arc::new(self.settings.stripe_sender(datagram_size));
-        let config = client_config(tls, &transport, move || destination).ok()?;
+        let config = client_config(tls, &transport, move || destination)?;
         let addr = fragmenting_addr(datagram_size);
-        self.endpoint.connect_with(config, addr, SERVER_NAME).ok()?.await.ok()
+        let connecting = self.endpoint.connect_with(config, addr, SERVER_NAME);
+        Ok(connecting.map_err(ConnectError::from)?.await?)
     }
 
     /// Passes a new destination to `offer`, and accepts the first connection to it.
-    pub(crate) async fn accept(&self, offer: impl FnOnce(Cid)) -> Option<Connection> {
-        let expected = ExpectedHandshake(self, self.overlay.mint()?);
+    pub(crate) async fn accept(
+        &self,
+        offer: impl FnOnce(Cid),
+    ) -> Result<Connection, LargePacketError> {
+        let destination = self.overlay.mint().ok_or(ConnectError::NotAttached)?;
+        let expected = ExpectedHandshake(self, destination);
         let (sender, incoming) = oneshot::channel();
         self.expected().insert(expected.1, sender);
         offer(expected.1);
-        incoming.await.ok()?.accept_with(Arc::clone(&self.server)).ok()?.await.ok()
+        let incoming = incoming.await.map_err(|_closed| LargePacketError::Missing("handshake"))?;
+        Ok(incoming.accept_with(Arc::clone(&self.server))?.await?)
     }
 
     pub(super) fn dispatch(&self, incoming: Incoming) {

@@ -74,7 +74,8 @@ impl FlowControl {
         if let Ok(stream) = self.connection.open_uni().await {
             self.lock().control_opened();
             // boxed, because most connections never get here
-            let _ = Box::pin(self.write_outbox(stream)).await;
+            let Err(error) = Box::pin(self.write_outbox(stream)).await;
+            tracing::debug!(%error, "the flow control stream ended");
         }
         std::future::pending().await
     }

@@ -268,7 +268,10 @@ impl GsoMessage {
             for datagram in run.chunks(self.size.max(1)) {
                 match socket.send_to(datagram, self.to) {
                     Ok(()) => sent_count += 1,
-                    Err(_) => lost += 1,
+                    Err(error) => {
+                        tracing::trace!(%error, "send failed");
+                        lost += 1;
+                    }
                 }
             }
         }

@@ -182,7 +182,9 @@ impl AsyncUdpSocket for LocalSocket {
         // ignore errors: returning one would close every connection, not just the one to this peer
         if let Some(socket) = self.egress_socket(to, transmit.src_ip) {
             // quinn mapped the address for the primary socket, but this one may have another family
-            let _ = socket.transmit(&Transmit { destination: to, ..transmit.clone() });
+            if let Err(error) = socket.transmit(&Transmit { destination: to, ..transmit.clone() }) {
+                tracing::debug!(%to, %error, "send failed");
+            }
         }
         Ok(())
     }
