@@ -3,10 +3,8 @@
 //! The rules are in `causeway-policy`, and the pipeline is `outbound::intercept::outside_call`.
 
 mod resolved_hosts;
-mod stated_name;
 
 pub(crate) use resolved_hosts::ResolvedHosts;
-pub(crate) use stated_name::peek_stated_name;
 
 use crate::config::OutsidePolicy;
 use causeway_control::SharedEgressPolicies;
@@ -80,7 +78,9 @@ impl EgressControl {
                 }
             }
         };
-        let _ = tokio::time::timeout(LOOKUP_TIMEOUT, search).await;
+        if let Err(error) = tokio::time::timeout(LOOKUP_TIMEOUT, search).await {
+            tracing::debug!(%error, "deciding without the remaining DNS answers");
+        }
     }
 
     /// Remembers that `rules` have refused `to`, and says why.

@@ -21,7 +21,7 @@ use crate::host_ports;
 use crate::inbound::AppConnector;
 use causeway_model::{Health, Protocol, ServiceName};
 use causeway_runtime::clock::next_tick;
-use causeway_runtime::{Readiness, ReadyGuard, Tasks};
+use causeway_runtime::{InSpan, Readiness, ReadyGuard, Tasks, log_span};
 use check::{HealthCheckMethod, HealthCheckOutcome};
 use futures_util::future::join_all;
 use report::{HealthReporter, PortHealth};
@@ -142,8 +142,11 @@ pub(crate) fn start(
         let first = target.schedule.is_active().then(|| {
             readiness.block(format!("first health check of {}:{}", target.service, target.port))
         });
+        let service = target.service.clone();
+        let port = target.port;
+        let span = move || log_span!("health", %service, port);
         let task = HealthCheckTask { index, target, app: app.clone(), report: Arc::clone(&report) };
-        tasks.spawn(name, task.run(first, tasks.token()));
+        tasks.spawn(name, task.run(first, tasks.token()).in_span(span));
     }
 }
 
@@ -270,6 +273,10 @@ impl HealthCheckTask {
         let outcome = check::check(&self.app, service, *port, method, *timeout).await;
         let result = outcome.result();
         self.report.metrics.record_check(service, result.as_str(), began.elapsed());
+        // results that only confirm the state would repeat forever
+        if (result == HealthCheckResult::Passed) != self.target.state.is_healthy() {
+            tracing::debug!(%outcome, "a check disagrees with the current health");
+        }
         if self.target.state.record(result) {
             self.report_change(&outcome);
             if self.target.state.is_healthy()

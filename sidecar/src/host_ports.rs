@@ -23,7 +23,12 @@ const STATE_UNCONNECTED: &str = "07";
 /// Whether `addr` is local and the socket tables are readable.
 pub(crate) fn is_observable(addr: SocketAddr) -> bool {
     // only local addresses can be bound
-    UdpSocket::bind((addr.ip(), 0)).is_ok() && File::open(TCP_TABLES[0]).is_ok()
+    UdpSocket::bind((addr.ip(), 0))
+        .and_then(|_| File::open(TCP_TABLES[0]))
+        .inspect_err(|error| {
+            tracing::debug!(%addr, %error, "cannot look for a listening socket");
+        })
+        .is_ok()
 }
 
 /// Whether a local socket listens on `addr`. `false` if that cannot be determined.

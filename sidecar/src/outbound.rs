@@ -52,14 +52,13 @@ pub(crate) use intercept::{
 };
 pub(crate) use pool::PeerPool;
 pub(crate) use preconnect::{MAX_PRECONNECTS, Preconnector};
-pub(crate) use protocol_detection::{
-    DetectedProtocol, LATE_REQUEST_TIMEOUT, LONG_DETECTION_TIMEOUT, is_http2, sniff,
-};
+pub(crate) use protocol_detection::{LATE_REQUEST_TIMEOUT, LONG_DETECTION_TIMEOUT};
 pub(crate) use udp::{FlowProxy, FlowRoutes, UdpListener};
 
 use crate::access_log::{AccessLogEntry, ByteMeter};
+use crate::first_bytes::DetectedProtocol;
 use crate::load_balancing::PortBalancer;
-use crate::peer::StreamLease;
+use crate::peer::{LocalIngress, StreamLease};
 use crate::quic_stream::{RelayEnd, RelayStream, StreamHalves};
 use crate::relay::{RelayContext, RelayPrelude, read_tcp_up_to, relay, reset_tcp};
 use crate::routing::{BackendConnectionPermit, OutboundRoute, OutboundRouting};
@@ -67,8 +66,8 @@ use crate::tcp_options::set_tcp_options;
 use crate::wake_filter::poll_when_woken;
 use bytes::Bytes;
 use causeway_model::{Protocol, SpiffeId};
-use causeway_runtime::WorkerPlacement;
 use causeway_runtime::workers::allow_moves;
+use causeway_runtime::{InSpan, WorkerPlacement};
 use causeway_transport::{DataSendStream, read_frame};
 use causeway_wire::CloseCode;
 use causeway_wire::data::{MAX_STREAM_HEADER, StreamHeader};
@@ -133,6 +132,7 @@ impl ConnectionProxy {
         };
         if remaining == RemainingWork::Requests {
             access.mark_http_connection();
+            tracing::debug!(service = %route, "serving HTTP: each request has its own trace ID");
             // each request uses the connections of the worker that it starts on
             allow_moves();
             let served = Box::pin(self.requests.serve(tcp, &route, access.src_addr));
@@ -175,7 +175,7 @@ impl ConnectionProxy {
             return remaining;
         }
         access.mark_relaying();
-        let context = RelayContext { meter: &access.meter, readers: &open.lease.peer().readers };
+        let context = RelayContext { meter: &access.meter, readers: open.lease.peer().readers() };
         let end = relay(tcp, &mut open.stream, open.prelude.take(), context, idle).await;
         access.record_relay_end(end, open.lease.peer());
         if end == RelayEnd::Done {
@@ -193,6 +193,7 @@ impl ConnectionProxy {
         mut route: OutboundRoute,
         access: &mut AccessLogEntry,
     ) -> Result<OpenConnection, RemainingWork> {
+        tracing::debug!(service = %route, detected = ?protocol, "proxying as TCP");
         let undetected = protocol.is_none().then(|| self.streams.picker().balancer(&route));
         let permit = match self.route(&mut route, access) {
             Ok(permit) => permit,
@@ -237,6 +238,7 @@ impl ConnectionProxy {
             return Err(OutboundError::NeedsAuthorization);
         }
         let permit = table.route_connection(route);
+        tracing::debug!(backend = %route, "the route chose a backend");
         access.service = Some((route.service.clone(), route.port.port));
         Ok(permit?)
     }
@@ -252,7 +254,10 @@ impl ConnectionProxy {
     ) -> io::Result<()> {
         let on_accept = |tcp, from, worker: WorkerPlacement| {
             if let Some(accepted) = self.admit(tcp, from, &route) {
-                worker.spawn(Arc::clone(&self).proxy_connection(accepted, route.clone()));
+                let span = accepted.access.log_span();
+                worker.spawn(
+                    Arc::clone(&self).proxy_connection(accepted, route.clone()).in_span(span),
+                );
             }
             ControlFlow::Continue(())
         };
@@ -271,6 +276,11 @@ impl ConnectionProxy {
     ) -> Option<AcceptedConnection> {
         let service = (route.service.clone(), route.port.port);
         self.admission.admit(tcp, from, Some(self.identity()), Some(service))
+    }
+
+    /// Sends the streams for this instance's own endpoint through `ingress` from now on.
+    pub(crate) fn attach_ingress(&self, ingress: LocalIngress) {
+        self.streams.picker().ingress.get_or_init(|| Arc::new(ingress));
     }
 
     /// The workload's current identity.

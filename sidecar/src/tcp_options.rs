@@ -13,7 +13,9 @@ pub(crate) fn set_tcp_options(socket: &Socket, addr: SocketAddr) -> io::Result<(
     if addr.ip().is_loopback() {
         // if the host's default is BBR, its pacing costs CPU time where nothing can be congested;
         // Reno is always allowed, except on some emulated kernels
-        let _ = socket.set_tcp_congestion(b"reno");
+        if let Err(error) = socket.set_tcp_congestion(b"reno") {
+            tracing::debug!(%error, "keeping the default congestion control");
+        }
     }
     // writes are already whole messages, so batching only adds delay
     socket.set_tcp_nodelay(true)

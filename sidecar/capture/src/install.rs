@@ -78,8 +78,9 @@ pub fn install_once(config: &CaptureConfig) -> Result<CaptureChanges, CaptureErr
 
 /// Installs the rules, in one transaction if the kernel supports all optional ones.
 fn apply_rules(plan: &CapturePlan) -> Result<(), CaptureError> {
-    if tools::nft(&plan.nft_scripts().collect::<String>()).is_ok() {
-        return Ok(());
+    match tools::nft(&plan.nft_scripts().collect::<String>()) {
+        Ok(()) => return Ok(()),
+        Err(error) => tracing::debug!(%error, "installing the optional rules one by one"),
     }
     tools::nft(&plan.nft_script)?;
     for OptionalRules { script, warning } in &plan.optional_rules {

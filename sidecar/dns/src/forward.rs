@@ -115,8 +115,12 @@ impl DnsForwarder {
         let pending = tokio::time::timeout(self.upstream_timeout, pending).await;
         let result = pending.unwrap_or(Err(DnsExchangeError::Timeout)).map(Arc::new);
         match &result {
-            Ok(_) => upstream.record_success(),
+            Ok(answer) => {
+                tracing::debug!(upstream = %upstream.address, code = ?answer.code(), "forwarded");
+                upstream.record_success();
+            }
             Err(failure) => {
+                tracing::debug!(upstream = %upstream.address, %failure, "an upstream failed");
                 self.metrics.upstream_failed(upstream.address, failure.reason());
                 upstream.record_failure(Instant::now());
                 if matches!(failure, DnsExchangeError::Timeout) {

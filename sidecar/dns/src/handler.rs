@@ -10,6 +10,8 @@ use crate::single_flight::SingleFlight;
 use crate::zone::{KubernetesName, ServedZones, ZoneAnswerWriter, ZoneLookup, ZoneNode};
 use crate::{MeshNameError, MeshNames, ResolvedVip};
 use causeway_model::{Vip, VipName};
+use causeway_runtime::logs::enter_span;
+use causeway_runtime::{InSpan, log_span};
 use hickory_proto::ProtoError;
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::Name;
@@ -93,6 +95,10 @@ enum ImmediateAnswer {
     Deferred(DnsLookup),
 }
 
+fn question_span(question: &DnsQuestion) -> tracing::Span {
+    log_span!("dns", query = question.name.to_ascii(), kind = %question.kind)
+}
+
 impl DnsHandler {
     pub(crate) fn new(
         config: &DnsConfig,
@@ -142,6 +148,7 @@ impl DnsHandler {
                 return self.to_action(self.refuse(&question, code, None, out));
             }
         };
+        let _span = enter_span(&|| question_span(&question));
         let ours = self.zones.find(&question.name);
         let source = if ours.is_some() { AnswerSource::Mesh } else { AnswerSource::Forwarded };
         self.metrics.count_question(source, question.kind);
@@ -159,6 +166,7 @@ impl DnsHandler {
         };
         match known {
             ImmediateAnswer::Written(result) => {
+                tracing::debug!(?result, ?source, "answered from local state");
                 self.metrics.observe_latency(source, started.elapsed());
                 self.to_action(result)
             }
@@ -290,19 +298,27 @@ impl DnsHandler {
     async fn await_answer(&self, waiting: PendingQuestion, out: &mut Vec<u8>) -> bool {
         let PendingQuestion { question, lookup, started, permit } = waiting;
         let source = lookup.source();
-        let result = match lookup {
-            DnsLookup::Service(name) => self.finish_service(&question, name, out).await,
-            DnsLookup::Kubernetes(name) => self.finish_kubernetes(&question, name, out).await,
-            DnsLookup::ClusterIp(name) => self.finish_cluster_ip(&question, name, out).await,
-            DnsLookup::Pod(service) => match self.forward(&question, self.question_timeout).await {
-                Ok(answer) => {
-                    self.relay_answer(&question, &service, QueriedName::Pod, &answer, out)
+        let result = async {
+            match lookup {
+                DnsLookup::Service(name) => self.finish_service(&question, name, out).await,
+                DnsLookup::Kubernetes(name) => self.finish_kubernetes(&question, name, out).await,
+                DnsLookup::ClusterIp(name) => self.finish_cluster_ip(&question, name, out).await,
+                DnsLookup::Pod(service) => {
+                    match self.forward(&question, self.question_timeout).await {
+                        Ok(answer) => {
+                            self.relay_answer(&question, &service, QueriedName::Pod, &answer, out)
+                        }
+                        Err(why) => self.refuse(&question, ResponseCode::ServFail, Some(&why), out),
+                    }
                 }
-                Err(why) => self.refuse(&question, ResponseCode::ServFail, Some(&why), out),
-            },
-            DnsLookup::Reverse(vip) => self.finish_reverse(&question, vip, out).await,
-            DnsLookup::Other => self.finish_other(&question, out).await,
-        };
+                DnsLookup::Reverse(vip) => self.finish_reverse(&question, vip, out).await,
+                DnsLookup::Other => self.finish_other(&question, out).await,
+            }
+        }
+        .in_span(|| question_span(&question))
+        .await;
+        let _span = enter_span(&|| question_span(&question));
+        tracing::debug!(?result, took = ?started.elapsed(), "answered after a lookup");
         drop(permit);
         self.metrics.pending.dec();
         self.metrics.observe_latency(source, started.elapsed());
@@ -343,7 +359,10 @@ impl DnsHandler {
             (Ok(resolved), Some((zone, _))) if resolved.is_local => {
                 self.writer.write(question, zone, &ZoneLookup::Service(Ok(resolved), None), out)
             }
-            _ => self.finish_other(question, out).await,
+            (resolved, _) => {
+                tracing::debug!(error = ?resolved.err(), "no local mesh service: forwarding");
+                self.finish_other(question, out).await
+            }
         }
     }
 
@@ -361,6 +380,7 @@ impl DnsHandler {
         {
             return self.relay_answer(question, &name, QueriedName::Service, answer, out);
         }
+        tracing::debug!("the cluster DNS failed: asking the mesh");
         let resolved = match self.names.cached(&name) {
             Some(known) => Ok(known),
             None => self.resolve(name, for_mesh).await,
@@ -485,6 +505,7 @@ impl DnsHandler {
         why: Option<&ExtendedDnsError>,
         out: &mut Vec<u8>,
     ) -> WrittenCode {
+        tracing::debug!(?code, why = why.map(|why| why.text.as_str()), "answering with an error");
         DnsReplyBuilder::new(out, question, code, why)?.recursive(self.forwarder.is_some()).finish()
     }
 

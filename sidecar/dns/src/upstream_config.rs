@@ -86,7 +86,11 @@ fn name_servers(text: &str) -> Vec<SocketAddr> {
 fn name_server(line: &str) -> Option<SocketAddr> {
     let mut words = line.split_whitespace();
     let address = words.next().filter(|&word| word == "nameserver").and_then(|_| words.next())?;
-    parse(address)
+    let parsed = parse(address);
+    if parsed.is_none() {
+        tracing::debug!(address, "skipped a nameserver with an invalid address or interface");
+    }
+    parsed
 }
 
 /// Parses an address, with an interface if it is link-local (`fe80::1%eth0`).

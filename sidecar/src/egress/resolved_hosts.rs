@@ -3,6 +3,8 @@
 use super::LOOKUP_TIMEOUT;
 use causeway_dns::ClusterIpLookup;
 use causeway_policy::SearchList;
+use causeway_runtime::InSpan;
+use causeway_runtime::logs::current_span;
 use futures_util::future::{BoxFuture, FutureExt, Shared};
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
@@ -36,7 +38,11 @@ pub(crate) struct ResolvedHosts {
 
 impl ResolvedHosts {
     pub(crate) fn with_system_search_list() -> Self {
-        let text = std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
+        let text = std::fs::read_to_string("/etc/resolv.conf")
+            .inspect_err(|error| {
+                tracing::debug!(%error, "no search domains from /etc/resolv.conf");
+            })
+            .unwrap_or_default();
         Self { index: Arc::default(), search: SearchList::from_resolv_conf(&text) }
     }
 
@@ -68,7 +74,10 @@ impl ResolvedHosts {
     /// Looks up `host`, unless that was done recently. All callers share the lookup's deadline.
     pub(super) async fn resolve(&self, host: &str, cluster_dns: Option<&ClusterIpLookup>) {
         if let Some((lookup, began)) = self.start_lookup(host, cluster_dns) {
-            let _ = tokio::time::timeout_at((began + LOOKUP_TIMEOUT).into(), lookup).await;
+            let deadline = began + LOOKUP_TIMEOUT;
+            if tokio::time::timeout_at(deadline.into(), lookup).await.is_err() {
+                tracing::debug!(host, "the lookup of an allowed host timed out");
+            }
         }
     }
 
@@ -81,7 +90,8 @@ impl ResolvedHosts {
         lookups.retain(|_, (_, at)| at.elapsed() < LOOKUP_INTERVAL);
         if lookups.len() < MAX_LOOKUPS && !lookups.contains_key(host) {
             // A task, because applications' queries may join it after its callers have left.
-            let task = tokio::spawn(self.clone().look_up(host.to_owned(), cluster_dns.cloned()));
+            let lookup = self.clone().look_up(host.to_owned(), cluster_dns.cloned());
+            let task = tokio::spawn(lookup.in_span(current_span()));
             lookups.insert(host.to_owned(), (task.map(drop).boxed().shared(), Instant::now()));
         }
         lookups.get(host).cloned()
@@ -95,6 +105,9 @@ impl ResolvedHosts {
             return dns.look_up_host(&host).await;
         }
         let found = tokio::net::lookup_host((&*host, 0)).await;
+        if let Err(error) = &found {
+            tracing::debug!(host, %error, "cannot resolve an allowed host");
+        }
         self.insert(&host, found.into_iter().flatten().map(|addr| addr.ip()));
     }
 

@@ -86,7 +86,11 @@ fn look_up(from: SocketAddr, to: SocketAddr) -> Option<[u8; 256]> {
 fn open() -> Option<OwnedFd> {
     // never blocks, because the kernel responds within the system calls
     let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
-    socket_with(AddressFamily::NETLINK, SocketType::DGRAM, flags, Some(SOCK_DIAG)).ok()
+    socket_with(AddressFamily::NETLINK, SocketType::DGRAM, flags, Some(SOCK_DIAG))
+        .inspect_err(|error| {
+            tracing::trace!(%error, "no netlink socket: reading /proc");
+        })
+        .ok()
 }
 
 fn request(family: u8) -> [u8; REQUEST_BYTES as usize] {

@@ -7,6 +7,7 @@ use crate::descriptors::DescriptorBudget;
 use crate::metrics::{SidecarMetrics, TrafficDirection};
 use crate::relay::reset_tcp;
 use causeway_model::{ServiceName, SpiffeId};
+use causeway_runtime::logs::enter_span;
 use causeway_runtime::{Drain, Workers};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -67,6 +68,8 @@ impl OutboundAdmission {
             self.drain.guard(),
         );
         (access.src, access.src_addr, access.service) = (src, Some(from), service);
+        let _span = enter_span(&access.log_span());
+        tracing::debug!(client = %from, "accepted a connection");
         let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else {
             let failure = OutboundError::Overloaded { limit: self.limits.max_connections };
             access.record_failure(failure.reason(), &failure);

@@ -10,7 +10,7 @@ use super::pool::{PeerPool, PooledCandidate};
 use crate::access_log::AccessLogEntry;
 use crate::load_balancing::{ByteCounting, EndpointPick, LoadBalancers, PortBalancer};
 use crate::metrics::SidecarMetrics;
-use crate::peer::{PeerConnection, PeerTarget};
+use crate::peer::{LocalIngress, PeerConnection, PeerTarget};
 use crate::routing::OutboundRoute;
 use causeway_balance::{LocalityTier, TrafficClass};
 use causeway_control::BalancingWatch;
@@ -18,7 +18,7 @@ use causeway_model::{ClusterId, EvacuatedShares, Protocol};
 use causeway_policy::route::weighted_rendezvous;
 use causeway_wire::addresses::BalancingRules;
 use causeway_wire::view::ServiceView;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -29,6 +29,8 @@ const MAX_CONCURRENT_MEASUREMENTS: usize = 3;
 pub(super) enum PeerAccess {
     /// Use an open connection.
     Connected(Arc<PeerConnection>),
+    /// It is this ingress itself.
+    InProcess(Arc<LocalIngress>),
     /// Dial a new connection.
     Dial(DialPlan, TrafficClass),
 }
@@ -76,6 +78,7 @@ fn is_usable(one: &BalancerCandidate, balancer: &PortBalancer) -> bool {
 /// Excludes the endpoints of `cluster`, if another one has a usable endpoint.
 fn leave_cluster(cluster: ClusterId, all: &mut [BalancerCandidate], balancer: &PortBalancer) {
     if all.iter().any(|one| one.key.cluster() != cluster && is_usable(one, balancer)) {
+        tracing::debug!(%cluster, "avoiding a cluster that two attempts have not reached");
         all.iter_mut().for_each(|one| one.tried |= one.key.cluster() == cluster);
     }
 }
@@ -110,6 +113,8 @@ pub(super) struct EndpointPicker {
     balancing: BalancingWatch,
     metrics: SidecarMetrics,
     connect_timeout: Duration,
+    /// Set in an ingress that is the endpoint of its backends without a sidecar.
+    pub(super) ingress: OnceLock<Arc<LocalIngress>>,
 }
 
 impl EndpointPicker {
@@ -120,7 +125,15 @@ impl EndpointPicker {
         metrics: SidecarMetrics,
         connect_timeout: Duration,
     ) -> Self {
-        Self { balancers: pool.balancers(), pool, selector, balancing, metrics, connect_timeout }
+        Self {
+            balancers: pool.balancers(),
+            pool,
+            selector,
+            balancing,
+            metrics,
+            connect_timeout,
+            ingress: OnceLock::new(),
+        }
     }
 
     /// When the connect timeout of a call that starts now expires.
@@ -130,6 +143,11 @@ impl EndpointPicker {
 
     pub(super) fn balancer(&self, route: &OutboundRoute) -> Arc<PortBalancer> {
         self.balancers.for_port(&route.service, route.port)
+    }
+
+    /// The ingress in this process, if it is `target`.
+    fn in_process(&self, target: PeerTarget) -> Option<&Arc<LocalIngress>> {
+        self.ingress.get().filter(|ingress| ingress.target() == target)
     }
 
     /// The platform's rules for `route`.
@@ -181,11 +199,13 @@ impl EndpointPicker {
         access: &mut AccessLogEntry,
     ) -> Option<(PeerAccess, EndpointAttempt)> {
         if round.started >= self.balancers.config.attempts {
+            tracing::debug!(attempts = round.started, "no attempts are left");
             return None;
         }
         round.started += 1;
         let mut next = self.select_endpoint(round, session, counting, route, access);
         if next.is_none() && round.started == 1 && !round.tried.is_empty() {
+            tracing::debug!("all endpoints were tried: choosing among them again");
             round.tried.clear();
             next = self.select_endpoint(round, session, counting, route, access);
         }
@@ -237,6 +257,7 @@ impl EndpointPicker {
         let mut found = self.pool.with_connections(found, class);
         let has_gateway = self.balancers.has_gateway();
         if !has_gateway {
+            tracing::debug!("no gateway responds: preferring endpoints with a direct path");
             self.pool.prefer_direct(&mut found, tried);
         }
         let offer = |(candidate, peer): &PooledCandidate<'_>| BalancerCandidate {
@@ -245,7 +266,7 @@ impl EndpointPicker {
             weight: candidate.weight,
             healthy: candidate.healthy,
             reachable: !self.balancers.is_suspect(candidate.target.cluster()),
-            connected: peer.is_some(),
+            connected: peer.is_some() || self.in_process(candidate.target).is_some(),
             tried: tried.contains(&candidate.target),
         };
         let mut all: Vec<_> = found.iter().map(offer).collect();
@@ -263,6 +284,15 @@ impl EndpointPicker {
         let favored = (!affinity.is_zero() && session.is_none()).then(|| balancer.affinity());
         let previous = round.pinned.or_else(|| favored.as_ref()?.map(|(target, _)| target));
         let bound = previous_endpoint(previous, offered, balancer).or(bound);
+        tracing::debug!(
+            candidates = all.len(),
+            unhealthy = offered.iter().filter(|one| !one.healthy).count(),
+            unreachable = offered.iter().filter(|one| !one.reachable).count(),
+            tried = offered.iter().filter(|one| one.tried).count(),
+            evacuated = all.len() - kept,
+            has_affinity = bound.is_some(),
+            "considering endpoints"
+        );
         let pick = EndpointPick::new(
             balancer,
             bound.as_ref().map_or(offered, std::slice::from_ref),
@@ -290,7 +320,10 @@ impl EndpointPicker {
                 self.warm(found, choice.tier, balancer, route);
                 PeerAccess::Connected(Arc::clone(peer))
             }
-            None => PeerAccess::Dial(DialPlan::new(chosen, &route.service), class),
+            None => match self.in_process(choice.key) {
+                Some(ingress) => PeerAccess::InProcess(Arc::clone(ingress)),
+                None => PeerAccess::Dial(DialPlan::new(chosen, &route.service), class),
+            },
         };
         let attempt = EndpointAttempt {
             target: choice.key,
@@ -361,6 +394,7 @@ impl EndpointPicker {
         if now + pause >= deadline.min(until.into()) {
             return false;
         }
+        tracing::debug!(?pause, "all applications are down: waiting for another round");
         sleep(pause).await;
         self.wait_for_endpoints(route, deadline).await.is_ok()
     }
@@ -394,6 +428,9 @@ impl EndpointPicker {
         let found = timeout_at(until, route.view.wait_for(has_healthy))
             .await
             .is_ok_and(|found| found.is_ok());
+        if !found {
+            tracing::debug!(waited = ?now.elapsed(), "found no healthy endpoint");
+        }
         if found || only_unhealthy(&route.view.borrow()) {
             Ok(())
         } else {

@@ -31,7 +31,7 @@ use causeway_capture::original_destination;
 use causeway_control::{AddressStatus, ControlClient};
 use causeway_dns::MeshNameError;
 use causeway_model::{PortKey, Transport, VipName, VipRange};
-use causeway_runtime::WorkerPlacement;
+use causeway_runtime::{InSpan, WorkerPlacement};
 use futures_util::future::BoxFuture;
 use outside_call::OutsideCall;
 use passthrough::OutsideConnection;
@@ -106,7 +106,8 @@ impl Interceptor {
             let src = self.mesh.get().map(|mesh| mesh.outbound.identity());
             if let Some(accepted) = self.admission.admit(tcp, from, src, None) {
                 let this = Arc::clone(&self);
-                worker.spawn(async move { this.handle_connection(accepted).await });
+                let span = accepted.access.log_span();
+                worker.spawn(async move { this.handle_connection(accepted).await }.in_span(span));
             }
             ControlFlow::Continue(())
         };
@@ -122,6 +123,10 @@ impl Interceptor {
 
     pub(crate) async fn proxy_to(&self, original: SocketAddr, mut accepted: AcceptedConnection) {
         accepted.access.dst_addr = Some(original);
+        tracing::debug!(
+            addr = %original, is_virtual = self.vip_range.contains(original.ip()),
+            "captured the connection"
+        );
         if !self.vip_range.contains(original.ip()) {
             return self.proxy_to_platform(original, accepted).await;
         }
@@ -181,13 +186,19 @@ impl Interceptor {
     ) -> Result<MeshExit, OutboundError> {
         let limit = self.admission.limits.connect_timeout.get();
         let Some(service) = call.admit(tcp, limit).await? else {
+            tracing::debug!(%addr, "connecting outside the mesh");
             return OutsideConnection::connect(&self.admission, addr).await.map(MeshExit::Direct);
         };
+        tracing::debug!(%service, "leaving the mesh through an exit");
         let name = VipName { service: service.clone(), cluster: None };
         match timeout(limit, async { self.mesh.wait().await.names.find(name).await }).await {
             Ok(Ok(name)) => Ok(MeshExit::Via(OutboundRoute::to(&name, PortKey::tcp(addr.port())))),
             Ok(Err(MeshNameError::Unknown)) => Err(OutboundError::ServiceUnknown { service }),
-            _ => Err(OutboundError::NoGateway { service }),
+            Ok(Err(error)) => {
+                tracing::debug!(%error, "cannot resolve the exit");
+                Err(OutboundError::NoGateway { service })
+            }
+            Err(_elapsed) => Err(OutboundError::NoGateway { service }),
         }
     }
 
@@ -221,7 +232,9 @@ impl Interceptor {
     ) -> Result<Option<PlatformDestination>, OutboundError> {
         let deadline = Instant::now() + self.admission.limits.connect_timeout.get();
         let Some(registry) = &self.registry else { return self.find_by_dns(addr, deadline).await };
-        let answer = match registry.status(addr, deadline).await? {
+        let status = registry.status(addr, deadline).await?;
+        tracing::debug!(?status, "looked up the address");
+        let answer = match status {
             AddressStatus::Vacant if is_open => {
                 registry.wait_listed(addr, deadline).await;
                 registry.look_up(addr, deadline).await?
@@ -232,6 +245,7 @@ impl Interceptor {
         };
         let control = &self.mesh.wait().await.control;
         let Some(resolved) = AddressRoute::new(answer, control) else {
+            tracing::debug!("the registry says that the port is outside the mesh");
             return Ok(None);
         };
         resolved.wait_for_service(control, deadline).await;
@@ -246,12 +260,17 @@ impl Interceptor {
     ) -> Result<Option<PlatformDestination>, OutboundError> {
         let Some(ips) = &self.kubernetes_ips else { return Ok(None) };
         let Some(found) = ips.service(addr.ip()).await else {
+            tracing::debug!("DNS knows no service at the address");
             return Ok(None);
         };
         let route = async { ips.route(found, addr, &self.mesh.wait().await.names).await };
         match timeout_at(deadline, route).await {
             Ok(Ok(route)) => Ok(route.map(PlatformDestination::Named)),
-            Ok(Err(_)) | Err(_) => Err(OutboundError::AddressUnresolved { addr, why: NO_ANSWER }),
+            Ok(Err(error)) => {
+                tracing::debug!(%error, "cannot resolve the service at the address");
+                Err(OutboundError::AddressUnresolved { addr, why: NO_ANSWER })
+            }
+            Err(_elapsed) => Err(OutboundError::AddressUnresolved { addr, why: NO_ANSWER }),
         }
     }
 

@@ -2,11 +2,10 @@
 //! connected ahead of its first request.
 
 use super::error::OutboundError;
-use super::protocol_detection::{
-    DetectedProtocol, LATE_REQUEST_TIMEOUT, LONG_DETECTION_TIMEOUT, ProtocolCell, sniff,
-};
+use super::protocol_detection::{LATE_REQUEST_TIMEOUT, LONG_DETECTION_TIMEOUT, ProtocolCell};
 use super::{OpenConnection, RemainingWork};
 use crate::access_log::AccessLogEntry;
+use crate::first_bytes::{DetectedProtocol, sniff};
 use crate::load_balancing::{DETECTION_TIMEOUT, PortBalancer};
 use crate::relay::{FirstSender, RelayPrelude, reset_tcp, wait_first_sender};
 use bytes::Bytes;
@@ -28,7 +27,13 @@ pub(super) async fn open_unless_http<T>(
     tokio::select! {
         biased;
         protocol = sniff(tcp) => {
-            let Ok(protocol) = protocol else { return Some(Err(OutboundError::ClientGone)) };
+            let protocol = match protocol {
+                Ok(protocol) => protocol,
+                Err(error) => {
+                    tracing::debug!(%error, "cannot read the first bytes");
+                    return Some(Err(OutboundError::ClientGone));
+                }
+            };
             // this is the only writer
             let _ = detected.set(protocol);
             if protocol == DetectedProtocol::Http {
@@ -64,6 +69,7 @@ pub(super) async fn wait_for_first_bytes(
     }
     match first {
         FirstSender::Tcp(protocol) => {
+            tracing::debug!(detected = ?protocol, "the client sent first, after the timeout");
             set_timeout(open.undetected.take(), DETECTION_TIMEOUT);
             if protocol == DetectedProtocol::Http {
                 // the server sees an empty connection
@@ -73,6 +79,7 @@ pub(super) async fn wait_for_first_bytes(
         }
         FirstSender::Stream(received) => {
             if let Ok(Some(_)) = &received {
+                tracing::debug!("the server sent first: the port no longer waits for HTTP");
                 set_timeout(open.undetected.take(), Duration::ZERO);
             }
             open.prelude = Some(Box::new(RelayPrelude {
@@ -104,6 +111,7 @@ pub(super) async fn refuse_unless_http(
     access: &mut AccessLogEntry,
 ) -> RemainingWork {
     if let Some(balancer) = undetected {
+        tracing::debug!(%failure, "refused as TCP: waiting for an HTTP request");
         let wait = request_wait(failure, balancer.detection_timeout());
         if is_denied(failure) {
             balancer.set_detection_timeout(LONG_DETECTION_TIMEOUT);

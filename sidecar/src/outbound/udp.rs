@@ -13,6 +13,7 @@ use crate::routing::OutboundRoute;
 use crate::socket_ownership::SocketOwnership;
 use crate::udp::{FlowKey, FlowLimits, FlowSocket, FlowSource};
 use causeway_model::Protocol;
+use causeway_runtime::InSpan;
 use flow::{OutboundFlow, run_flow};
 use rustc_hash::FxHashMap;
 use std::pin::pin;
@@ -177,14 +178,11 @@ impl UdpListener {
         access.src = Some(outbound.streams.identity());
         (access.src_addr, access.dst_addr) = (Some(key.from), key.to);
         access.protocol = Protocol::Udp;
-        tokio::spawn(run_flow(
-            outbound,
-            Arc::clone(&flow),
-            self.routes.clone(),
-            key,
-            access,
-            permit,
-        ));
+        let span = access.log_span();
+        tokio::spawn(
+            run_flow(outbound, Arc::clone(&flow), self.routes.clone(), key, access, permit)
+                .in_span(span),
+        );
         Some(flow)
     }
 

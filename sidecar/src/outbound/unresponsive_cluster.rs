@@ -49,6 +49,7 @@ impl ClusterFailover {
         };
         let left = attempt.deadline.saturating_duration_since(began);
         let limit = if attempt.may_abandon { left.min(max_wait) } else { left };
+        tracing::debug!(peer = %dial, ?limit, "waiting for a connection");
         if let Ok(got) = timeout(limit, self.pool.get(dial, class, early)).await {
             return got;
         }

@@ -85,7 +85,12 @@ impl DirectPaths {
         addrs: &[SocketAddr],
     ) -> Option<DirectPathGuard> {
         let addr = *addrs.iter().find(|addr| is_usable(**addr))?;
-        let key = exporter(connection, EXPORTER_LABEL, b"").ok()?;
+        let key = exporter(connection, EXPORTER_LABEL, b"")
+            .inspect_err(|error| {
+                tracing::debug!(%error, "no direct path: packets go through gateways");
+            })
+            .ok()?;
+        tracing::debug!(%addr, "the peer has a direct address");
         let dialed = connection.side() == Side::Client;
         let client = if dialed { self.own } else { peer };
         let id = connection.stable_id();

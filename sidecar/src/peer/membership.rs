@@ -57,7 +57,7 @@ impl MeshMembership {
         let peer = peer.clone();
         LargePackets::new(endpoint, move || {
             let rule = ServerRule::OneOf([peer.clone()].into());
-            client_config(rule, &bundles, Some(&svid), alpn::DATA).ok()
+            client_config(rule, &bundles, Some(&svid), alpn::DATA)
         })
     }
 

@@ -43,15 +43,21 @@ impl TcpCopier {
         count: impl Fn(usize),
     ) -> Result<(), CopyError> {
         loop {
-            write_tcp(to, from_mut(&mut self.chunk), WriteHint::SendNow)
-                .await
-                .map_err(|_| CopyError::Write)?;
+            write_tcp(to, from_mut(&mut self.chunk), WriteHint::SendNow).await.map_err(
+                |error| {
+                    tracing::debug!(%error, "cannot write to a TCP connection");
+                    CopyError::Write
+                },
+            )?;
             if self.eof {
                 return Ok(());
             }
             let read = read_tcp(from).await;
             self.eof = read.as_ref().map_or(true, Bytes::is_empty);
-            self.chunk = read.map_err(|_| CopyError::Read)?;
+            self.chunk = read.map_err(|error| {
+                tracing::debug!(%error, "cannot read from a TCP connection");
+                CopyError::Read
+            })?;
             acknowledge(from, self.chunk.len());
             count(self.chunk.len());
             maybe_yield(&mut self.since_yield, self.chunk.len()).await;

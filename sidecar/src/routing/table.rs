@@ -288,7 +288,9 @@ impl RoutedRequest {
         let random = rand::random();
         failures.iter().find_map(|failure| {
             let tried = FailedAttempt { method, failure: *failure, prior_attempts, replayable };
-            retry_delay(policy, &tried, &self.deadline, &mut budget, now, random).ok()
+            retry_delay(policy, &tried, &self.deadline, &mut budget, now, random)
+                .inspect_err(|why| tracing::debug!(cause = ?failure, %why, "not retrying"))
+                .ok()
         })
     }
 }

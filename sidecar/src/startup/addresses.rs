@@ -26,7 +26,9 @@ pub(super) async fn wait_for_placement(config: &SidecarConfig, control: &Control
     if config.capture.addresses == AddressSource::Registry {
         let mut placement = control.addresses().placement();
         let known = placement.wait_for(|status| *status != PlacementStatus::Pending);
-        drop(tokio::time::timeout(config.limits.connect_timeout.get(), known).await);
+        if tokio::time::timeout(config.limits.connect_timeout.get(), known).await.is_err() {
+            tracing::debug!("starting before a gateway has sent the meshed addresses");
+        }
     }
 }
 

@@ -18,6 +18,7 @@ pub(super) fn configure(config: &SidecarConfig, metrics: &SidecarMetrics, all: &
     }
     metrics.access_log.configure(&config.access_log);
     logs::register_metrics(all);
+    logs::queue_debug_lines();
     all.registry(|registry| metrics.register(registry));
     metrics.traffic.register(all, config.metrics_naming);
     metrics.traffic.set_description(config.description());

@@ -90,7 +90,10 @@ impl FlowSink {
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
                 self.counts.dropped(UdpDropReason::SocketFull)
             }
-            Err(_) => self.counts.dropped(UdpDropReason::SocketRefused),
+            Err(error) => {
+                tracing::trace!(%error, "cannot deliver a datagram");
+                self.counts.dropped(UdpDropReason::SocketRefused);
+            }
         }
     }
 

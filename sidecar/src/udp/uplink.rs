@@ -36,7 +36,10 @@ impl FlowUplink {
             }
             // the flow's stream reports the loss
             Err(SendDatagramError::ConnectionLost(_)) => {}
-            Err(_) => queue_payload(framed.get(FLOW_PREFIX..).unwrap_or_default(), outbox, counts),
+            Err(error) => {
+                tracing::trace!(%error, "sending a datagram on the stream of its flow");
+                queue_payload(framed.get(FLOW_PREFIX..).unwrap_or_default(), outbox, counts);
+            }
         }
     }
 }

@@ -41,9 +41,7 @@ impl HostInfo for LocalHost {
     }
 
     fn gateways(&self) -> Vec<IpAddr> {
-        let read = |name: &str| {
-            std::fs::read_to_string(format!("/proc/thread-self/net/{name}")).unwrap_or_default()
-        };
+        let read = |name: &str| read_or_empty(&Path::new("/proc/thread-self/net").join(name));
         let v4 = default_gateway(&read("route")).map(IpAddr::from);
         v4.into_iter().chain(default_gateway_v6(&read("ipv6_route")).map(IpAddr::from)).collect()
     }
@@ -56,7 +54,7 @@ impl HostInfo for LocalHost {
 /// The addresses of the network namespace with the files under `net` (proc_net(5)), except for
 /// loopback and IPv6 link-local ones.
 pub fn interface_addresses(net: &Path) -> BTreeSet<IpAddr> {
-    let read = |name| std::fs::read_to_string(net.join(name)).unwrap_or_default();
+    let read = |name| read_or_empty(&net.join(name));
     let mut addresses = BTreeSet::new();
     let mut leaf: Option<IpAddr> = None;
     for line in read("fib_trie").lines().map(str::trim) {
@@ -74,11 +72,25 @@ pub fn interface_addresses(net: &Path) -> BTreeSet<IpAddr> {
     addresses
 }
 
+fn read_or_empty(path: &Path) -> String {
+    std::fs::read_to_string(path)
+        .inspect_err(|error| {
+            tracing::debug!(?path, %error, "treating a file as empty");
+        })
+        .unwrap_or_default()
+}
+
 fn look_up(database: &str, name: &str) -> Option<u32> {
-    let file = std::fs::read_to_string(format!("/etc/{database}")).unwrap_or_default();
+    let file = read_or_empty(&Path::new("/etc").join(database));
     find_id(&file, name).or_else(|| {
         // systemd's dynamic users and directory service users are not in the file.
-        let output = Command::new("getent").args([database, "--", name]).output().ok()?;
+        let output = Command::new("getent")
+            .args([database, "--", name])
+            .output()
+            .inspect_err(|error| {
+                tracing::debug!(%error, "cannot run getent");
+            })
+            .ok()?;
         find_id(&String::from_utf8_lossy(&output.stdout), name)
     })
 }

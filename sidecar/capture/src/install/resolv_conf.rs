@@ -87,7 +87,10 @@ pub(super) fn restore(path: &Path) -> Result<bool, CaptureError> {
             .and_then(|text| fs::write(path, text))
             .and_then(|()| fs::remove_file(&backup)),
         Ok(_) => fs::remove_file(&backup),
-        Err(_) if ours => fs::write(path, reconstruct_original(&current)),
+        Err(error) if ours => {
+            tracing::debug!(?backup, %error, "no backup: reconstructing the original");
+            fs::write(path, reconstruct_original(&current))
+        }
         Err(_) => Ok(()),
     };
     restored.map(|()| ours).map_err(file_error("restore", path))

@@ -7,7 +7,7 @@ use crate::app_error::Http1ParseError;
 use crate::head::{ReasonPhrase, ResponseHead, is_bodyless, is_tunnel};
 use crate::headers::{content_length, has_token};
 use crate::interim::{InterimReceiver, InterimSender, interim_channel};
-use crate::refusal::{HttpRefusal, RefusingHop};
+use crate::refusal::{HttpRefusal, RefusingHop, WithholdResponse};
 use crate::{AppBody, HEADER_TIMEOUT};
 use bytes::{Bytes, BytesMut};
 use http::header::{CONNECTION, CONTENT_LENGTH, EXPECT, UPGRADE};
@@ -71,6 +71,10 @@ where
             let handler = pin!(handler(request, client));
             await_response(&socket, handler, interim_rx, &mut stop, &mut exchange).await?
         };
+        if response.extensions().get::<WithholdResponse>().is_some() {
+            socket.finish();
+            return None;
+        }
         exchange.keep_alive &= !stop.done;
         reader = respond(&socket, response, exchange).await?;
     }
@@ -117,6 +121,9 @@ async fn read_head(
             // Read pending data before stopping, or a first request could be lost.
             biased;
             read = reader.fill() => {
+                if let Err(error) = &read {
+                    tracing::debug!(%error, "cannot read the next request");
+                }
                 if !read.is_ok_and(|count| count > 0) {
                     return Ok(None);
                 }
@@ -243,10 +250,16 @@ where
         sent = sending.finish() => sent,
         _ = socket.tcp.ready(Interest::ERROR) => return None,
     };
-    if sent.is_err() {
+    if let Err(error) = &sent {
+        // a body that fails is recorded with its request
+        if let writer::Http1WriteError::Connection(kind) = error {
+            tracing::debug!(error = %kind, "cannot send a response");
+        }
         // Reset the connection so that a close-delimited response does not look complete. With
         // other framings the application gets the partial body.
-        if framing == BodyFraming::UntilClose && !matches!(sent, Err(Http1WriteError::Connection)) {
+        if framing == BodyFraming::UntilClose
+            && !matches!(sent, Err(Http1WriteError::Connection(_)))
+        {
             let _ = socket.tcp.set_zero_linger();
         }
         return None;

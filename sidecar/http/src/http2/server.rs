@@ -8,6 +8,7 @@ use crate::HEADER_TIMEOUT;
 use crate::app_error::ResetCode;
 use crate::head::ResponseHead;
 use crate::interim::{InterimReceiver, InterimSender, interim_channel};
+use crate::refusal::WithholdResponse;
 use bytes::Bytes;
 use h2::server::{Builder, SendResponse};
 use http::{Request, Response};
@@ -53,7 +54,10 @@ where
         handshake = timeout(HEADER_TIMEOUT, builder.handshake(io)) => handshake,
         () = &mut stop => return Ok(()),
     };
-    let Ok(connection) = handshake else { return Ok(()) };
+    let Ok(connection) = handshake else {
+        tracing::debug!("closing: the HTTP/2 handshake timed out");
+        return Ok(());
+    };
     let mut connection = connection?;
     let mut requests = 0;
     let cancelled = Arc::new(AtomicU64::new(0));
@@ -120,9 +124,16 @@ async fn respond<B>(
     if let Some(ResetStream(code)) = response.extensions().get() {
         return stream.send_reset((*code).into());
     }
+    if response.extensions().get::<WithholdResponse>().is_some() {
+        return stream.send_reset(h2::Reason::INTERNAL_ERROR);
+    }
     let (head, body) = response.into_parts();
     let ends = body.is_end_stream();
-    let Ok(sending) = stream.send_response(Response::from_parts(head, ()), ends) else {
+    let sending = stream.send_response(Response::from_parts(head, ()), ends);
+    if let Err(error) = &sending {
+        tracing::debug!(%error, "cannot send an HTTP/2 response");
+    }
+    let Ok(sending) = sending else {
         // The application is gone, or the response has headers that HTTP/2 forbids.
         cancelled.fetch_add(1, Relaxed);
         return stream.send_reset(h2::Reason::INTERNAL_ERROR);

@@ -64,7 +64,9 @@ impl AddressRoute {
             let mut offers = view.iter().flat_map(|view| &view.offers);
             offers.any(|offer| offer.ports.protocol(self.route.port).is_some())
         };
-        drop(timeout_at(deadline, subscription.receiver().wait_for(has_port)).await);
+        if timeout_at(deadline, subscription.receiver().wait_for(has_port)).await.is_err() {
+            tracing::debug!(service = %self.route, "no gateway has sent the port in time");
+        }
     }
 
     /// Follows the instance when its sidecar restarts, and reports a new owner of the address.
@@ -87,6 +89,7 @@ impl AddressRoute {
             if let Some(dialed) = self.route.dialed.as_ref()
                 && !is_same
             {
+                tracing::debug!("the address has a new owner");
                 dialed.reassigned.cancel();
             }
         }

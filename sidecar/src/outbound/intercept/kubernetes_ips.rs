@@ -97,6 +97,9 @@ impl KubernetesIps {
         }
         let owner = timeout(REVERSE_DNS_TIMEOUT, self.lookup.owner(ip))
             .await
+            .inspect_err(|error| {
+                tracing::debug!(%ip, %error, "no reverse DNS answer");
+            })
             .unwrap_or(AddressOwner::Unknown);
         found(owner, known)
     }
@@ -138,7 +141,12 @@ impl KubernetesIps {
         let was_outside = outside().contains(&service);
         let lookup = names.find(VipName { service: service.clone(), cluster: None });
         let found = match was_outside {
-            true => timeout(RECHECK_TIMEOUT, lookup).await.unwrap_or(Err(MeshNameError::Unknown)),
+            true => timeout(RECHECK_TIMEOUT, lookup)
+                .await
+                .inspect_err(|error| {
+                    tracing::debug!(%service, %error, "the service still counts as unmeshed");
+                })
+                .unwrap_or(Err(MeshNameError::Unknown)),
             false => lookup.await,
         };
         let mut outside = outside();

@@ -3,7 +3,8 @@
 
 use crate::access_log::AccessLogEntry;
 use crate::config::OutsidePolicy;
-use crate::egress::{EgressControl, denial_text, peek_stated_name};
+use crate::egress::{EgressControl, denial_text};
+use crate::first_bytes::peek_stated_name;
 use crate::outbound::error::OutboundError;
 use causeway_model::{AccessMode, ServiceName};
 use causeway_policy::{EgressRules, EgressVerdict, OutsideDestination};
@@ -119,7 +120,13 @@ impl<'a> OutsideCall<'a> {
         let rules = rules(&known, AccessMode::Enforce);
         self.control.find_names(rules, &mut self.to).await;
         self.control.find_exit(rules, &mut self.to).await;
-        match rules.decide(&self.to) {
+        let verdict = rules.decide(&self.to);
+        tracing::debug!(
+            names = ?self.to.names, stated = ?self.to.stated_name(),
+            policies = known.policies.len(), ?verdict,
+            "applied the egress policies"
+        );
+        match verdict {
             EgressVerdict::Allowed => Ok(None),
             EgressVerdict::Via(exit) => Ok(Some(exit.clone())),
             EgressVerdict::Refused => {

@@ -50,7 +50,11 @@ impl RegistryAddresses {
         let status = async { self.control.wait().await.addresses().status(addr).await };
         // unconstrained, so that a known status wins over an expired timer
         let status = tokio::task::unconstrained(status);
-        timeout_at(outside_from.unwrap_or(deadline), status).await.or(match outside_from {
+        let status = timeout_at(outside_from.unwrap_or(deadline), status).await;
+        if status.is_err() {
+            tracing::debug!("no gateway has listed the meshed addresses in time");
+        }
+        status.or(match outside_from {
             Some(_) => Ok(AddressStatus::Outside),
             None => Err(OutboundError::AddressUnresolved { addr, why: NO_SUMMARY }),
         })

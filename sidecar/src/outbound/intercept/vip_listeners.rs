@@ -14,7 +14,7 @@ use crate::routing::OutboundRoute;
 use crate::socket_ownership::ListenerTasks;
 use application_ports::ListenAddr;
 use causeway_model::{PortKey, Transport, Vip, VipName, VipRange};
-use causeway_runtime::WorkerPlacement;
+use causeway_runtime::{InSpan, WorkerPlacement};
 use causeway_wire::view::ServiceView;
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
@@ -258,7 +258,8 @@ async fn serve(
         let route = OutboundRoute::to(&name, PortKey::tcp(addr.port()));
         if let Some(mut accepted) = outbound.admit(tcp, from, &route) {
             accepted.access.dst_addr = Some(addr);
-            worker.spawn(Arc::clone(&outbound).proxy_connection(accepted, route));
+            let span = accepted.access.log_span();
+            worker.spawn(Arc::clone(&outbound).proxy_connection(accepted, route).in_span(span));
         }
         ControlFlow::Continue(())
     };

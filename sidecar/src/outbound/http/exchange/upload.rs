@@ -10,6 +10,8 @@ use crate::outbound::http::response_error::response_error;
 use crate::outbound::opener::{MAX_REPLAY_BYTES, OptimisticData};
 use bytes::Bytes;
 use causeway_http::{MessageReadError, MessageWriter, ResponseHead};
+use causeway_runtime::InSpan;
+use causeway_runtime::logs::current_span;
 use causeway_wire::CloseCode;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -66,12 +68,13 @@ pub(super) fn upload_remainder(
             counted.fetch_add(count as u64, Relaxed);
             total.fetch_add(count as u64, Relaxed);
         };
-        if writer.write_body(rest, &mut body, on_sent).await.is_err() {
+        if let Err(error) = writer.write_body(rest, &mut body, on_sent).await {
+            tracing::debug!(%error, "aborting the upload");
             return writer.abort(CloseCode::TcpReset);
         }
         connection.iter().for_each(|connection| connection.set_sent(total.load(Relaxed)));
     };
-    (Box::pin(upload), bytes)
+    (Box::pin(upload.in_span(current_span())), bytes)
 }
 
 /// Sends the rest of a request that may start a tunnel. Returns the response if it arrives first.
