@@ -177,19 +177,25 @@ impl ContextWriter {
         let usual = context_dir(|name| std::env::var_os(name))
             .and_then(|dir| write(&dir, name, desired.clone()));
         let fallback_dir = self.fallback_dir.clone();
-        let (path, written) =
-            match usual.or_else(|error| write(&fallback_dir, name, desired).map_err(|_| error)) {
-                Ok(done) => done,
-                Err(error) => {
-                    if !std::mem::replace(&mut self.failed, true) {
-                        tracing::warn!(
-                            context = name, %error,
-                            "cannot write the CLI context; retrying"
-                        );
-                    }
-                    return;
+        let written = usual.or_else(|error| {
+            tracing::debug!(%error, "writing the CLI context to the fallback directory");
+            write(&fallback_dir, name, desired).map_err(|second| {
+                tracing::debug!(error = %second, "cannot write to the fallback directory");
+                error
+            })
+        });
+        let (path, written) = match written {
+            Ok(done) => done,
+            Err(error) => {
+                if !std::mem::replace(&mut self.failed, true) {
+                    tracing::warn!(
+                        context = name, %error,
+                        "cannot write the CLI context; retrying"
+                    );
                 }
-            };
+                return;
+            }
+        };
         if path.starts_with(&fallback_dir) {
             tracing::warn!(
                 context = name, path = %path.display(),
@@ -230,7 +236,13 @@ fn is_unspecified(url: &str) -> bool {
 /// Backs up an existing context for another cluster. For the same cluster, keeps its fallback
 /// gateways, which an operator may have added.
 fn merge_or_back_up(path: &Path, context: &mut ContextFile) -> Result<(), ContextError> {
-    let Ok(old) = ContextFile::read(path) else { return Ok(()) };
+    let old = match ContextFile::read(path) {
+        Ok(old) => old,
+        Err(error) => {
+            tracing::debug!(?path, reason = %error.reason(), "no earlier CLI context to keep");
+            return Ok(());
+        }
+    };
     // Either may differ: the roots after a rotation, the credential after a replacement.
     if old.credential == context.credential || old.ca == context.ca {
         let others = old.also.into_iter().chain([old.admin]);

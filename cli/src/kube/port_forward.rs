@@ -75,7 +75,11 @@ impl PortForward {
 /// Relays one connection. A failure closes it, which the admin client reports.
 async fn relay(mut local: TcpStream, pods: Api<Pod>, pod: String) {
     let _ = local.set_nodelay(true);
-    if let Ok(mut forwarder) = pods.portforward(&pod, &[ADMIN_PORT]).await
+    let forwarder = pods.portforward(&pod, &[ADMIN_PORT]).await.map_err(KubeError::from);
+    if let Err(error) = &forwarder {
+        crate::output::warn(&format!("cannot forward a connection to pod {pod}: {error}"));
+    }
+    if let Ok(mut forwarder) = forwarder
         && let Some(mut remote) = forwarder.take_stream(ADMIN_PORT)
     {
         let _ = tokio::io::copy_bidirectional(&mut local, &mut remote).await;

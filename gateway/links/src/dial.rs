@@ -17,6 +17,7 @@ use causeway_gateway_state::{GatewayState, StateChange, link_addrs};
 use causeway_identity::{ServerRule, client_config};
 use causeway_links::path_health::PairConnectivity;
 use causeway_model::{Backoff, ClusterId, GatewayFacts, GatewayRole, NodeId, SpiffeId};
+use causeway_runtime::InSpan;
 use causeway_transport::gateway::{envelope_addr, envelope_scope, transit_addr};
 use causeway_transport::tunnel::proxy_failure;
 use causeway_transport::{Connection, close_reason_text, race_connect};
@@ -251,7 +252,9 @@ impl LinkDialer {
         let gateway = gateway.clone();
         let peer = LinkedGateway::dialed(link, gateway.node);
         self.state.tasks.spawn("link connection", async move {
-            let session_duration = dial(&state, peer, &gateway, mode, should_warn).await;
+            let span = peer.log_span();
+            let session_duration =
+                dial(&state, peer, &gateway, mode, should_warn).in_span(span).await;
             // The dialer is only gone during shutdown.
             let _ = outcome_tx.send(DialOutcome { target, session_duration }).await;
         });
@@ -293,6 +296,7 @@ async fn dial(
 ) -> Option<Duration> {
     let cluster = peer.cluster.name.clone();
     let node = peer.node;
+    tracing::debug!(addrs = ?gateway.link_addrs, ?mode, "dialing");
     let mut connecting = pin!(connect(state, &peer, gateway, mode));
     let connected = tokio::select! {
         connected = &mut connecting => connected,
@@ -378,7 +382,12 @@ async fn addresses(
     gateway: &GatewayFacts,
     mode: DialMode,
 ) -> Vec<SocketAddr> {
-    let mut addrs = timeout(CONNECT_TIMEOUT, link_addrs(gateway)).await.unwrap_or_default();
+    let mut addrs = timeout(CONNECT_TIMEOUT, link_addrs(gateway))
+        .await
+        .inspect_err(|error| {
+            tracing::debug!(%error, "cannot resolve the addresses of a gateway");
+        })
+        .unwrap_or_default();
     addrs.truncate(MAX_ADDRESSES);
     let observed = state
         .addresses

@@ -94,6 +94,9 @@ pub(crate) async fn wait_for_invite(
 ) -> Option<InviteRecord> {
     let mut watch = replica.registry.watch();
     let known = timeout(INVITE_WAIT, watch.wait_for(|catalog| catalog.invite(id).is_some())).await;
+    if known.is_err() {
+        tracing::debug!(%id, "this replica has no such invitation");
+    }
     known.ok()?.ok()?.invite(id).cloned()
 }
 
@@ -172,6 +175,7 @@ pub(crate) async fn connect_to_inviter(
     };
     tried.extend(attempts.iter().map(|(addr, cause)| format!("{addr}: {cause}")));
     if state.transit.path_to(core.cluster_id).is_some() {
+        tracing::debug!(?tried, "dialing the inviter through other clusters");
         let attempts = match dial(vec![transit_addr(core.cluster_id)]).await {
             Ok(connection) => return Ok(connection),
             Err(error) => error.attempts,
@@ -204,7 +208,8 @@ async fn resolve_inviter(core: &TokenCore) -> (Vec<SocketAddr>, Vec<String>) {
     for (resolved, gateway) in join_all(lookups).await.into_iter().zip(&core.gateways) {
         match resolved {
             Ok(Ok(addrs)) if !addrs.is_empty() => all.extend(addrs.into_iter().take(MAX_RESOLVED)),
-            Ok(Ok(_)) | Err(_) => errors.push(format!("{gateway}: the name does not resolve")),
+            Ok(Ok(_)) => errors.push(format!("{gateway}: the name does not resolve")),
+            Err(_elapsed) => errors.push(format!("{gateway}: the name does not resolve in time")),
             Ok(Err(error)) => errors.push(error.to_string()),
         }
     }

@@ -126,6 +126,9 @@ async fn follow_egress(client: Client, cache: CachedKind<CachedEgressPolicy>) {
     let mut events = watcher(api, watch_config()).backoff(watch_backoff()).boxed();
     let mut list = ListTracker::default();
     while let Some(event) = events.next().await {
+        let event = event.inspect_err(|error| {
+            tracing::debug!(%error, "cannot watch egress policies");
+        });
         let Ok(event) = event else { continue };
         let policy = |object: DynamicObject| CachedEgressPolicy {
             is_enforced: object.data["spec"]["mode"] != "dry-run",

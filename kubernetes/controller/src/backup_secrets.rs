@@ -28,7 +28,11 @@ struct BackupIndex {
 
 impl BackupIndex {
     fn of(state: &StoredSecret) -> Option<Self> {
-        serde_json::from_slice(state.get(REGISTRY_BACKUP)?).ok()
+        serde_json::from_slice(state.get(REGISTRY_BACKUP)?)
+            .inspect_err(|error| {
+                tracing::debug!(%error, "ignoring an invalid backup index");
+            })
+            .ok()
     }
 
     fn names(&self) -> impl Iterator<Item = String> {

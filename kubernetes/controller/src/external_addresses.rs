@@ -135,7 +135,9 @@ impl ExternalAddresses {
                     "cannot determine this gateway's external addresses, retrying: {}",
                     with_causes(&error)
                 ),
-                Err(_) => {}
+                Err(error) => {
+                    tracing::debug!(cause = with_causes(&error), "still no external addresses")
+                }
             }
             tokio::time::sleep(CHECK_INTERVAL).await;
         }

@@ -96,8 +96,11 @@ impl ImportReconciler {
         for (cluster, services) in peers {
             for (service, described) in services {
                 // Treat an unreadable description from another release as missing.
-                if let Ok(exported) = serde_json::from_value(described) {
-                    add(&service, &cluster, exported);
+                match serde_json::from_value(described) {
+                    Ok(exported) => add(&service, &cluster, exported),
+                    Err(error) => {
+                        tracing::debug!(%service, %cluster, %error, "ignoring a description")
+                    }
                 }
             }
         }

@@ -19,6 +19,7 @@ use crate::retry::RetrySchedule;
 use crate::{imports, resources};
 use causeway_api::StatusResponse;
 use causeway_runtime::clock::ClockWatch;
+use causeway_runtime::{InSpan, log_span};
 use futures_util::future::OptionFuture;
 use lease::LeaderLease;
 use std::time::Duration;
@@ -63,7 +64,14 @@ pub(crate) async fn run(
 }
 
 async fn is_gateway_up(leader: &LeaderContext) -> bool {
-    leader.admin.get::<StatusResponse>("/v1/status").await.is_ok()
+    leader
+        .admin
+        .get::<StatusResponse>("/v1/status")
+        .await
+        .inspect_err(|error| {
+            tracing::debug!(%error, "the gateway does not respond");
+        })
+        .is_ok()
 }
 
 /// Resolves after [`MAX_FAILED_CHECKS`] consecutive failed health checks.
@@ -128,7 +136,7 @@ async fn lead(leader: &LeaderContext, ingress: Option<&IngressWriter>) {
         ),
         blocked_pods::run(leader),
         OptionFuture::from(ingress.map(|writer| writer.run(leader))),
-        resources::run(leader, conflicting),
+        resources::run(leader, conflicting).in_span(|| log_span!("reconcile", what = "objects")),
     );
 }
 
@@ -142,7 +150,7 @@ async fn reconcile_every(
     let mut failures: Option<RetrySchedule> = None;
     let mut clock = ClockWatch::start();
     loop {
-        match reconciler.reconcile(leader).await {
+        match reconciler.reconcile(leader).in_span(|| log_span!("reconcile", what)).await {
             Ok(()) => {
                 if failures.take().is_some() {
                     tracing::info!("updating {what} succeeded after earlier failures");
@@ -154,6 +162,8 @@ async fn reconcile_every(
                 let cause = with_causes(&error);
                 if failures.should_log(&cause) {
                     tracing::warn!("cannot update {what}, retrying: {cause}");
+                } else {
+                    tracing::debug!(what, cause, "still cannot update");
                 }
                 failures.wait().await;
             }

@@ -14,8 +14,9 @@ use crate::reconcile::LeaderContext;
 use crate::webhook_certificate::CertificateManager;
 use crate::{assignments, clusterset, gateway_join, imports, leader, node_agent, quorum, server};
 use causeway_runtime::{
-    BindError, LogError, LogFormat, Metrics, Readiness, TaskFailure, Tasks, TelemetryServer,
-    all_addresses, bind_tcp, control_runtime, init_logs, serve_https, shutdown_signal,
+    BindError, InSpan, LogError, LogFormat, Metrics, Readiness, TaskFailure, Tasks,
+    TelemetryServer, all_addresses, bind_tcp, control_runtime, init_logs, log_span, serve_https,
+    shutdown_signal,
 };
 use futures_util::FutureExt;
 use k8s_openapi::api::core::v1::Service;
@@ -279,5 +280,6 @@ async fn start(
 /// Runs `task` until it ends or `tasks` is cancelled.
 fn spawn_until_stopped(tasks: &Tasks, name: &str, task: impl Future<Output = ()> + Send + 'static) {
     let task = tasks.token().run_until_cancelled_owned(Box::pin(task));
-    tasks.spawn(name, task.map(drop));
+    let what = name.to_owned();
+    tasks.spawn(name, task.map(drop).in_span(move || log_span!("task", what)));
 }

@@ -72,7 +72,10 @@ async fn warnings(admin: &GatewayAdminApi, document: &Value) -> Vec<String> {
             if mistakes.is_empty() { Vec::new() } else { vec![rejected(&mistakes).message] }
         }
         // The object's status will report any problem.
-        Err(_) => Vec::new(),
+        Err(error) => {
+            tracing::debug!(%error, "admitting an object without validation");
+            Vec::new()
+        }
     }
 }
 

@@ -137,7 +137,13 @@ fn wait_for_links(api: &AdminClient, mut federation: FederationInfo) -> Federati
     {
         std::thread::sleep(POLL_INTERVAL);
         // The cluster is a member even if polling fails.
-        let Ok(now) = api.get(PATH) else { break };
+        let now = match api.get(PATH) {
+            Ok(now) => now,
+            Err(error) => {
+                output::warn(&format!("cannot check whether the links are up: {error:#}"));
+                break;
+            }
+        };
         federation = FederationInfo { warnings: federation.warnings, ..now };
     }
     federation

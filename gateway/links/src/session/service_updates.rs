@@ -534,9 +534,13 @@ impl<'h> EndpointUpdates<'h> {
                 continue;
             }
             // Endpoints that cannot be encoded cannot be sent.
-            let Ok(bytes) = to_vec(&endpoints) else { continue };
+            let bytes = to_vec(&endpoints).inspect_err(|error| {
+                tracing::debug!(?handle, %error, "cannot send endpoints");
+            });
+            let Ok(bytes) = bytes else { continue };
             let hash = hash(&bytes);
             if used.sent_hash.replace(hash) != Some(hash) {
+                tracing::debug!(?handle, endpoints = endpoints.len(), "sending endpoints");
                 return Some(Endpoints { handle, endpoints }.into());
             }
         }

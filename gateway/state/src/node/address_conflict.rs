@@ -53,7 +53,13 @@ pub(crate) async fn find_occupant(query: OccupantQuery<'_>) -> Option<AddressOcc
 }
 
 async fn probe_host(query: OccupantQuery<'_>, addr: &HostPort) -> Option<AddressOccupant> {
-    let resolved = resolve(addr).await.ok()?.into_iter();
+    let resolved = resolve(addr)
+        .await
+        .inspect_err(|error| {
+            tracing::debug!(%addr, %error, "cannot check who has an address");
+        })
+        .ok()?
+        .into_iter();
     let others = resolved.filter(|addr| !is_own_socket(query.listen, *addr));
     let mut probes: FuturesUnordered<_> =
         others.map(|addr| probe_identity(addr, query.settings)).collect();
@@ -81,6 +87,9 @@ async fn probe_identity(addr: SocketAddr, settings: &TransportSettings) -> Optio
         any,
         &TransportSettings { tcp_fallback: false, ..settings.clone() },
     )
+    .inspect_err(|error| {
+        tracing::debug!(%addr, %error, "cannot check who has an address");
+    })
     .ok()?;
     let rule = ServerRule::GatewayOf(UNUSED_TRUST_DOMAIN.parse().ok()?);
     let tls = client_config(rule, &BundleStore::new(), None, alpn::RAFT).ok()?;

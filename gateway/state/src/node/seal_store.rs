@@ -73,7 +73,15 @@ impl SealKeyStore {
     }
 
     fn read_key_file(&self) -> Vec<SealKey> {
-        let bytes = read_limited(&self.key_file, 1 << 20).unwrap_or_default();
-        SealKey::from_lines(&String::from_utf8_lossy(&bytes)).unwrap_or_default()
+        let bytes = read_limited(&self.key_file, 1 << 20)
+            .inspect_err(|error| {
+                tracing::debug!(%error, "cannot read the seal key file");
+            })
+            .unwrap_or_default();
+        SealKey::from_lines(&String::from_utf8_lossy(&bytes))
+            .inspect_err(|error| {
+                tracing::debug!(%error, "the seal key file is invalid");
+            })
+            .unwrap_or_default()
     }
 }

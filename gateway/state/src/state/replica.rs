@@ -259,7 +259,14 @@ impl ClusterReplica {
         let requests =
             nodes.iter().map(|node| peers.request(*node, message.clone(), CONFIRM_TIMEOUT));
         let replies = join_all(requests).await;
-        nodes.into_iter().zip(replies).filter(|(_, reply)| reply.is_err()).map(|r| r.0).collect()
+        let mut unconfirmed = Vec::new();
+        for (node, reply) in nodes.into_iter().zip(replies) {
+            if let Err(error) = reply {
+                tracing::debug!(%node, %error, "a gateway has not confirmed a message");
+                unconfirmed.push(node);
+            }
+        }
+        unconfirmed
     }
 }
 

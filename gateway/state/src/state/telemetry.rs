@@ -234,11 +234,23 @@ impl TelemetryState {
             QueuedStatistics::Rows(received) => self.accept_report(*received),
             QueuedStatistics::Details(received) => self.accept_details(received),
             QueuedStatistics::RelayedRows(relayed) => {
-                let reports = relayed.reports.iter().filter_map(|encoded| from_slice(encoded).ok());
+                let reports = relayed.reports.iter().filter_map(|encoded| {
+                    from_slice(encoded)
+                        .inspect_err(|error| {
+                            tracing::debug!(%error, "dropped a relayed report");
+                        })
+                        .ok()
+                });
                 reports.for_each(|report| self.add(report));
             }
             QueuedStatistics::RelayedDetails(relayed) => {
-                let reports = relayed.reports.iter().filter_map(|encoded| from_slice(encoded).ok());
+                let reports = relayed.reports.iter().filter_map(|encoded| {
+                    from_slice(encoded)
+                        .inspect_err(|error| {
+                            tracing::debug!(%error, "dropped a relayed report");
+                        })
+                        .ok()
+                });
                 reports.for_each(|details| self.add_details(&details));
             }
         };

@@ -168,6 +168,9 @@ impl<const STANDARD: bool> ExportObject<STANDARD> {
         let objects = Api::all_with(client, &Self::SOURCE.resource());
         let objects = watcher(objects, watch_config()).default_backoff();
         objects.filter_map(|event| {
+            let event = event.inspect_err(|error| {
+                tracing::debug!(kind = Self::SOURCE.kind, %error, "cannot watch objects");
+            });
             let event = event.ok().map(|event: Event<DynamicObject>| match event {
                 Event::Init => Event::Init,
                 Event::InitDone => Event::InitDone,
@@ -266,7 +269,12 @@ impl WatchedObject for NetworkPolicy {
 /// Watches the networks of Services. Before Kubernetes 1.33 they are unknown, which is no error.
 pub(super) fn service_networks(client: &Client) -> KindWatch<ServiceCIDR> {
     let events = watcher(Api::all(client.clone()), watch_config()).default_backoff();
-    KindWatch::new(events.filter(|event| std::future::ready(event.is_ok())))
+    KindWatch::new(events.filter(|event| {
+        if let Err(error) = event {
+            tracing::debug!(kind = "ServiceCIDR", %error, "cannot watch objects");
+        }
+        std::future::ready(event.is_ok())
+    }))
 }
 
 impl WatchedObject for ServiceCIDR {

@@ -7,6 +7,7 @@ use crate::error_chain::with_causes;
 use crate::install_scope::FIELD_MANAGER;
 use crate::object_key::ObjectKey;
 use crate::reconcile::{LeaderContext, ReconcileError};
+use causeway_runtime::{InSpan, log_span};
 use kube::api::{DeleteParams, Patch, PatchParams};
 use kube::core::{ApiResource, DynamicObject};
 use kube::{Api, Client, Resource, ResourceExt};
@@ -76,7 +77,8 @@ impl IngressWriter {
             if applied.contains_key(key) {
                 continue;
             }
-            let result = self.apply(&leader.client, key, workload.as_ref()).await;
+            let span = || log_span!("object", kind = GATEWAY.kind, object = key.service_name());
+            let result = self.apply(&leader.client, key, workload.as_ref()).in_span(span).await;
             let delay = if result.is_ok() { RESYNC_INTERVAL } else { RETRY_DELAY };
             applied.insert(key.clone(), (workload.clone(), Instant::now() + delay));
             if let Err(error) = result {
@@ -103,6 +105,7 @@ impl IngressWriter {
         workload: Option<&IngressWorkload>,
     ) -> Result<(), ReconcileError> {
         let key = workload_key(gateway);
+        tracing::debug!(is_wanted = workload.is_some(), "applying the objects of the ingress");
         let pin = self.pin.borrow().clone().ok_or(ReconcileError::NoPin)?;
         let mut objects = workload
             .map(|workload| workload.objects(gateway, &self.template, &pin))

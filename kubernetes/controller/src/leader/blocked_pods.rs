@@ -123,6 +123,7 @@ pub(super) async fn run(leader: &LeaderContext) {
     loop {
         tokio::select! {
             Some(event) = pods.next() => {
+                let event = event.inspect_err(|error| tracing::debug!(%error, "cannot watch pods"));
                 if let Some(change) = event.ok().and_then(|event| list.change(event, uid)) {
                     blocked.apply(change, Instant::now());
                 }

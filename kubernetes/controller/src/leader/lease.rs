@@ -69,12 +69,17 @@ impl LeaderLease {
     /// Releases the Lease, so that another controller need not wait for it to expire.
     pub(crate) async fn release(&self) {
         let name = self.install.object_name("controller");
-        let Ok(Some(mut lease)) = self.api.get_opt(&name).await else { return };
+        let lease = self.api.get_opt(&name).await.inspect_err(|error| {
+            tracing::debug!(%error, "cannot release the Lease");
+        });
+        let Ok(Some(mut lease)) = lease else { return };
         let spec = lease.spec.get_or_insert_default();
         if spec.holder_identity.as_ref() == Some(&self.install.pod) {
             spec.holder_identity = None;
             // On failure the Lease expires by itself.
-            let _ = self.api.replace(&name, &PostParams::default(), &lease).await;
+            if let Err(error) = self.api.replace(&name, &PostParams::default(), &lease).await {
+                tracing::debug!(%error, "cannot release the Lease");
+            }
         }
     }
 

@@ -65,7 +65,13 @@ impl ReferenceGrants {
     pub(crate) fn update(&mut self, event: WatchResult<DynamicObject>) {
         match event {
             Ok(event) => self.list.update(&mut self.specs, event, |grant| {
-                GrantSpec::deserialize(&grant.data["spec"]).unwrap_or_default()
+                GrantSpec::deserialize(&grant.data["spec"])
+                    .inspect_err(|error| {
+                        tracing::debug!(
+                    object = grant.metadata.name, %error,
+                    "ignoring a ReferenceGrant");
+                    })
+                    .unwrap_or_default()
             }),
             // Without the CRD there are no grants.
             Err(Error::InitialListFailed(kube::Error::Api(status))) if status.code == 404 => {

@@ -87,8 +87,20 @@ impl Registry {
         let to = NodeId(to);
         let limit = CONFIRM_TIMEOUT;
         let body = encode(heartbeat).ok()?;
-        let reply = self.inner.peers.call(to, RegistryMethod::Append, body, limit).await.ok()?;
-        let reply: AppendReply = decode(&reply).ok()?;
+        let reply = self
+            .inner
+            .peers
+            .call(to, RegistryMethod::Append, body, limit)
+            .await
+            .inspect_err(|error| {
+                tracing::debug!(%to, %error, "a member did not confirm the leader");
+            })
+            .ok()?;
+        let reply: AppendReply = decode(&reply)
+            .inspect_err(|error| {
+                tracing::debug!(%to, %error, "a member sent an invalid reply");
+            })
+            .ok()?;
         self.inner.tracker.record_response(to, heartbeat.ballot.term);
         Some(reply.appended)
     }

@@ -53,5 +53,10 @@ pub(super) fn by_name(catalog: &Catalog, policy: &Arc<AccessPolicy>) -> Option<A
         let known = catalog.links().map(|link| &link.peer.name).chain([own]);
         known.filter(|name| is_selected(catalog, name, action, selector)).collect()
     });
-    named.ok().map(Arc::new)
+    named
+        .inspect_err(|error| {
+            tracing::debug!(%error, "cannot resolve the selectors of a policy");
+        })
+        .ok()
+        .map(Arc::new)
 }
