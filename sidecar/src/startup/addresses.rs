@@ -27,7 +27,7 @@ pub(super) async fn wait_for_placement(config: &SidecarConfig, control: &Control
         let mut placement = control.addresses().placement();
         let known = placement.wait_for(|status| *status != PlacementStatus::Pending);
         if tokio::time::timeout(config.limits.connect_timeout.get(), known).await.is_err() {
-            tracing::debug!("starting before a gateway has sent the meshed addresses");
+            tracing::debug!("starting before a gateway has sent the workload's zone");
         }
     }
 }
