@@ -51,6 +51,12 @@ hex_id!(
     ServiceHandle,
     "service handle"
 );
+hex_id!(
+    /// Identifies one history of a cluster's registry. Creating, restoring or recovering a cluster
+    /// starts a new one. The numbers say nothing about which came first.
+    Incarnation,
+    "incarnation"
+);
 
 impl NodeId {
     /// Any gateway of the cluster.

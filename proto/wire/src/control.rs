@@ -11,9 +11,9 @@ mod to_sidecar;
 pub use crate::evidence::{Evidence, SignedEvidence};
 pub use to_sidecar::{
     AccessKnown, Advice, Assigned, AssignedListener, AssignedPort, AssignedService, Attached,
-    BackendAccess, Bundle, Bundles, Draining, EgressPolicies, EndpointIs, ExportedTo, Gateways,
-    IngressUpdate, InstancesGone, Issued, Keys, LinkRtt, Registered, RenewNow, ServiceAccess,
-    ToSidecar, VipIs, Welcome,
+    BackendAccess, Bundle, Bundles, ClusterDefaults, Draining, EgressPolicies, EndpointIs,
+    ExportedTo, Gateways, IngressUpdate, InstancesGone, Issued, Keys, LinkRtt, Registered,
+    RenewNow, RoutesKnown, ServiceAccess, ToSidecar, VipIs, Welcome,
 };
 
 use crate::addresses::WatchAddresses;
@@ -81,6 +81,9 @@ pub const ADDRESSES: u16 = 8;
 pub const CLUSTER_SELECTORS: u16 = 9;
 /// The first protocol version with [`EgressPolicies`], [`IngressUpdate`] and [`OutsideReport`].
 pub const MESH_EDGES: u16 = 9;
+
+/// The first protocol version with [`Welcome::lineage`], [`ClusterDefaults`] and [`RoutesKnown`].
+pub const INCARNATIONS: u16 = 10;
 
 /// From [`ADDRESSES`] on, the protocol version and the format version advance together.
 const FORMAT_OFFSET: u16 = ADDRESSES - format::BASELINE;

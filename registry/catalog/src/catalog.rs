@@ -31,7 +31,8 @@ pub struct Catalog {
     pub(crate) gateways: BTreeMap<NodeId, GatewayFacts>,
     /// Gateways that are draining.
     pub(crate) draining: BTreeSet<NodeId>,
-    /// Removed gateways, with the removal time in seconds since the Unix epoch.
+    /// Removed gateways, with the removal time in seconds since the Unix epoch. Also holds the
+    /// [lineage](Catalog::lineage).
     pub(crate) removed: BTreeMap<NodeId, u64>,
     /// Revocations, by subject.
     pub(crate) revoked: BTreeMap<RevokedSubject, RevocationRecord>,

@@ -8,8 +8,8 @@ use causeway_catalog::{Catalog, RouteRecord};
 use causeway_gateway_state::{TrustedDomains, min_enforcing_version, service_access};
 use causeway_model::{Revision, RouteName, ServiceName, SpiffeRole, TrustDomain};
 use causeway_wire::control::{
-    ACCESS_POLICIES, ADDRESSES, ASSIGNMENTS, AccessKnown, Bundle, Bundles, Draining, ExportedTo,
-    Gateways, Keys, MAX_SERVED,
+    ACCESS_POLICIES, ADDRESSES, ASSIGNMENTS, AccessKnown, Bundle, Bundles, ClusterDefaults,
+    Draining, ExportedTo, Gateways, INCARNATIONS, Keys, MAX_SERVED, RoutesKnown,
 };
 use causeway_wire::view::{RouteView, ServiceRoutes};
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,7 +30,9 @@ pub(super) struct SentConfiguration {
     is_draining: bool,
     trust: SentTrust,
     keys: Option<MessageDigest>,
-    exported: Option<Vec<(ServiceName, Vec<TrustDomain>)>>,
+    /// Unchanged exports are sent again with a later revision, because another gateway may have
+    /// sent an intermediate state.
+    exported: Option<ExportedTo>,
     access: SentAccess,
     routes: BTreeMap<ServiceName, Vec<(RouteName, RouteRecord)>>,
 }
@@ -94,11 +96,16 @@ impl SidecarSession<'_> {
         Ok(())
     }
 
-    /// Sends each changed trust bundle in its own message, then the list of trusted domains.
+    /// Sends each changed trust bundle in its own message, then the list of trusted domains. The
+    /// `defaults` setting shares their revision.
     async fn send_trust(&mut self, catalog: &Catalog) -> Result<(), SidecarSessionError> {
         let revision = catalog.trust_revision();
         if self.sent.trust.revision == Some(revision) {
             return Ok(());
+        }
+        tracing::debug!(%revision, "sending the trust bundles");
+        if self.sidecar.protocol >= INCARNATIONS {
+            self.out.send(ClusterDefaults { revision, defaults: catalog.defaults() }).await?;
         }
         let trusted = self.state.replica.trusted_domains(catalog);
         for domain in self.sent.trust.take_changed(revision, &trusted) {
@@ -142,6 +149,7 @@ impl SidecarSession<'_> {
             self.sent.access.services.insert(service.clone(), sent);
         }
         self.sent.access.at = Some(at);
+        tracing::debug!(revision = %catalog.revision(), "sending the access policies");
         let services = serves.iter().cloned().collect();
         self.out.send(AccessKnown { revision: catalog.revision(), services }).await
     }
@@ -162,24 +170,44 @@ impl SidecarSession<'_> {
     /// Sends changed routes of the served services. Per-client rate limits are enforced by the
     /// server.
     pub(super) async fn send_served_routes(&mut self) -> Result<(), SidecarSessionError> {
+        let catalog = self.state.replica.catalog();
         for name in self.serves.iter().cloned().collect::<Vec<ServiceName>>() {
-            self.send_routes(&name).await?;
+            self.send_routes(&catalog, &name).await?;
         }
         Ok(())
     }
 
-    /// Sends the export targets of the served services if they changed.
+    /// Sends the changed routes of all subscribed and served services, and confirms the others.
+    pub(super) async fn send_all_routes(&mut self) -> Result<(), SidecarSessionError> {
+        let catalog = self.state.replica.catalog();
+        let services: Vec<ServiceName> = self.sent.routes.keys().cloned().collect();
+        for name in &services {
+            self.send_routes(&catalog, name).await?;
+        }
+        if self.sidecar.protocol < INCARNATIONS || services.is_empty() {
+            return Ok(());
+        }
+        self.out.send(RoutesKnown { revision: catalog.revision(), services }).await
+    }
+
+    /// Sends the export targets of the served services if they may have changed.
     pub(super) async fn send_exports(&mut self) -> Result<(), SidecarSessionError> {
         if !self.registered {
             return Ok(());
         }
         let catalog = self.state.replica.catalog();
         let services = exported(&catalog, &self.serves);
-        if self.sent.exported.as_ref() != Some(&services) {
+        let exports = ExportedTo { revision: catalog.revision(), services };
+        let is_sent = self.sent.exported.as_ref().is_some_and(|sent| {
+            sent.services == exports.services
+                && (sent.revision == exports.revision || exports.services.is_empty())
+        });
+        if !is_sent {
             // One label change can both export a service to a cluster and deny that cluster.
             self.send_access_policies().await?;
-            self.sent.exported = Some(services.clone());
-            self.out.send(ExportedTo { revision: catalog.revision(), services }).await?;
+            tracing::debug!(revision = %exports.revision, "sending the exports");
+            self.sent.exported = Some(exports.clone());
+            self.out.send(exports).await?;
         }
         Ok(())
     }
@@ -187,9 +215,9 @@ impl SidecarSession<'_> {
     /// Sends the routes of `name` that apply to this workload if they changed.
     pub(super) async fn send_routes(
         &mut self,
+        catalog: &Catalog,
         name: &ServiceName,
     ) -> Result<(), SidecarSessionError> {
-        let catalog = self.state.replica.catalog();
         let caller = &self.sidecar.identity;
         let concerns = |(_, record): &(&RouteName, &RouteRecord)| {
             let mut parents = record.route.parent_refs.iter();
@@ -214,11 +242,24 @@ impl SidecarSession<'_> {
         }
         let version = causeway_wire::control::format_version(self.sidecar.protocol);
         let view = |(name, record): (RouteName, RouteRecord)| {
-            let spec = record.route.downgrade(version).ok()?.to_json().ok()?;
+            let route = record
+                .route
+                .downgrade(version)
+                .inspect_err(|error| {
+                    tracing::debug!(route = %name, %error, "not sending a route");
+                })
+                .ok()?;
+            let spec = route
+                .to_json()
+                .inspect_err(|error| {
+                    tracing::debug!(route = %name, %error, "not sending a route");
+                })
+                .ok()?;
             Some(RouteView { name, created: record.created, spec })
         };
         let views = own.into_iter().filter_map(view).collect();
         self.sent.routes.insert(name.clone(), routes);
+        tracing::debug!(service = %name, revision = %catalog.revision(), "sending routes");
         self.out
             .send(ServiceRoutes {
                 service: name.clone(),

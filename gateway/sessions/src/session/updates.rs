@@ -74,12 +74,7 @@ impl SidecarSession<'_> {
                 self.send_addresses(&InventoryChange { is_global: true, ..Default::default() })
                     .await
             }
-            CatalogPart::Routes => {
-                for name in self.sent_services.keys().cloned().collect::<Vec<_>>() {
-                    self.send_routes(&name).await?;
-                }
-                self.send_served_routes().await
-            }
+            CatalogPart::Routes => self.send_all_routes().await,
             CatalogPart::Exports => {
                 // The catalog may already have the link, policies and limits for the export.
                 self.send_cluster().await?;
@@ -96,7 +91,7 @@ impl SidecarSession<'_> {
         self.request_renewal().await?;
         // Access policies must arrive before the export.
         self.send_access_policies().await?;
-        self.send_served_routes().await?;
+        self.send_all_routes().await?;
         self.send_exports().await?;
         // A policy can change which service a call to an instance belongs to.
         self.send_addresses(&InventoryChange { is_global: true, ..Default::default() }).await?;

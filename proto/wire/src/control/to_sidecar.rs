@@ -1,6 +1,6 @@
 //! The messages that a gateway sends to a sidecar.
 
-use super::{MAX_LISTENERS, MAX_SERVED};
+use super::{MAX_LISTENERS, MAX_SERVED, MAX_SUBSCRIPTIONS};
 use crate::addresses::{AddressIs, Placement, ServiceBalancing, SummaryUpdate};
 use crate::codec::{at_most, messages};
 use crate::telemetry::{SetLogFilter, Taps};
@@ -10,9 +10,9 @@ use crate::view::{
 };
 use causeway_model::ingress::IngressChanges;
 use causeway_model::{
-    AccessPolicy, ClusterFacts, ClusterId, ClusterName, ClusterSelection, EgressPolicy,
-    GatewayFacts, Health, NodeId, PolicyName, PortSet, Revision, ServiceName, ServicePort, Since,
-    TrustDomain, Vip, VipName, WorkloadId,
+    AccessPolicy, ClusterFacts, ClusterId, ClusterName, ClusterSelection, Defaults, EgressPolicy,
+    GatewayFacts, Health, Lineage, NodeId, PolicyName, PortSet, Revision, ServiceName, ServicePort,
+    Since, TrustDomain, Vip, VipName, WorkloadId,
 };
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
@@ -29,6 +29,10 @@ pub struct Welcome {
     pub node: NodeId,
     /// Its clock in Unix seconds, so that the sidecar can detect clock skew.
     pub unix_time: u64,
+    /// The incarnation that all revisions on this connection belong to. `None` if either side is
+    /// older than [`super::INCARNATIONS`], or the gateway has no registry yet.
+    #[serde(with = "Since::<5>")]
+    pub lineage: Option<Lineage>,
 }
 
 /// The reply to [`super::Join`], [`super::Attest`] and [`super::Renew`].
@@ -295,6 +299,26 @@ pub struct BackendAccess {
     pub access: ServiceAccess,
 }
 
+/// The cluster's `defaults` setting. It is sent before the registration reply.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterDefaults {
+    /// The registry revision, as in [`Bundles`].
+    pub revision: Revision,
+    /// The setting.
+    pub defaults: Defaults,
+}
+
+/// Confirms the routes sent so far for a later revision. Another gateway may have sent a change in
+/// between that has since been undone.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RoutesKnown {
+    /// The registry revision, as in [`Bundles`].
+    pub revision: Revision,
+    /// The subscribed and served services whose routes were sent.
+    #[serde(deserialize_with = "at_most::<_, _, { MAX_SUBSCRIPTIONS + MAX_SERVED }>")]
+    pub services: Vec<ServiceName>,
+}
+
 messages! {
     /// Messages from a gateway to a sidecar.
     ToSidecar {
@@ -360,5 +384,9 @@ messages! {
         30 = Ingress(IngressUpdate),
         /// The access policies of an ingress's backend. They precede its entry.
         31 = BackendAccess(BackendAccess),
+        /// The cluster's `defaults` setting.
+        32 = Defaults(ClusterDefaults),
+        /// Confirms the routes.
+        33 = RoutesKnown(RoutesKnown),
     }
 }

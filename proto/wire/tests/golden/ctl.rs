@@ -3,7 +3,9 @@
 use crate::messages::Examples;
 use crate::values::*;
 use crate::{addresses, telemetry};
-use causeway_model::{AccessPolicy, Health, NodeId, Revision, Route, Vip, WorkloadId};
+use causeway_model::{
+    AccessPolicy, Defaults, Health, Incarnation, Lineage, NodeId, Revision, Route, Vip, WorkloadId,
+};
 use causeway_wire::Message;
 use causeway_wire::control::*;
 use causeway_wire::view::{Offer, RouteView, ServiceRoutes, ServiceView};
@@ -122,6 +124,12 @@ pub(crate) fn to_sidecar() -> Examples<ToSidecar> {
             Advice { reason: "protocol-differs".into(), message: "port 80 is http".into() },
         )
         .with("assigned", assigned())
+        .with("welcome-with-a-lineage", Welcome { lineage: Some(lineage()), ..welcome() })
+        .with("defaults", ClusterDefaults { revision: Revision(300), defaults: Defaults::V0_3 })
+        .with(
+            "routes-known",
+            RoutesKnown { revision: Revision(300), services: vec![parsed("payments.shop")] },
+        )
         .with("endpoint-is", EndpointIs { request: 8, endpoint: endpoints().remove(0) })
 }
 
@@ -230,12 +238,17 @@ fn the_largest_service_access_message_fits_in_a_frame() {
     assert!(frame.len() > 800_000, "{}", frame.len());
 }
 
+fn lineage() -> Lineage {
+    Lineage { incarnation: Incarnation(0x0102_0304_0506_0708), ancestors: vec![Incarnation(7)] }
+}
+
 fn welcome() -> Welcome {
     Welcome {
         version: version(),
         cluster: facts("iad", 1),
         node: NodeId(2),
         unix_time: 1_800_000_000,
+        lineage: None,
     }
 }
 
