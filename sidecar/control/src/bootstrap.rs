@@ -7,23 +7,22 @@ mod dial;
 mod enroll;
 mod issued_svid;
 mod preflight;
+mod restored_state;
 
-pub(crate) use enroll::{Enroller, clocks_agree};
+pub(crate) use enroll::{AttachOutcome, Enroller, clocks_agree};
 pub(crate) use issued_svid::{SvidRequestError, verify_issued};
+pub(crate) use restored_state::RestoredState;
 
-use crate::access_policies::ServedPolicies;
 use crate::config::WorkloadConfig;
 use crate::credential::JoinCredential;
 use crate::error::{AttemptError, BootstrapError};
 use crate::log_throttle::MessageThrottle;
-use crate::routes::RouteCache;
-use crate::state_dir::{SavedAddresses, SavedState, StateDir, StateSnapshot};
+use crate::state_dir::{SavedState, StateDir, StateSnapshot};
 use crate::trust_bundles::trusted_bundles;
 use causeway_identity::{BundleStore, KeyPair, Svid, SvidSource, TrustBundle};
-use causeway_model::{Backoff, ClusterFacts, ClusterId, Revision, TrustDomain, Vip, VipName};
+use causeway_model::{Backoff, ClusterFacts, ClusterId, TrustDomain};
 use causeway_transport::TransportSettings;
-use causeway_wire::control::{Assigned, Attached};
-use causeway_wire::view::ServiceView;
+use causeway_wire::control::Attached;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
@@ -47,37 +46,6 @@ pub struct JoinedSidecar {
     pub(crate) restored: RestoredState,
     pub(crate) state: Option<Arc<StateDir>>,
     pub(crate) enroller: Enroller,
-}
-
-/// What the state directory held at startup. It stays in use until gateways replace it.
-#[derive(Default)]
-pub(crate) struct RestoredState {
-    /// Registry revision of the trust bundles.
-    pub(crate) trust_revision: Revision,
-    pub(crate) services: Vec<ServiceView>,
-    pub(crate) access: ServedPolicies,
-    pub(crate) routes: RouteCache,
-    pub(crate) assigned: Option<Arc<Assigned>>,
-    pub(crate) vips: Vec<(VipName, Vip)>,
-    pub(crate) addresses: SavedAddresses,
-    egress: Option<Arc<causeway_wire::control::EgressPolicies>>,
-}
-
-impl From<StateSnapshot> for RestoredState {
-    fn from(snapshot: StateSnapshot) -> Self {
-        let StateSnapshot {
-            trust,
-            services,
-            access,
-            routes,
-            assigned,
-            vips,
-            addresses,
-            egress,
-            ..
-        } = snapshot;
-        Self { trust_revision: trust, services, access, routes, assigned, vips, addresses, egress }
-    }
 }
 
 impl JoinedSidecar {
@@ -263,11 +231,13 @@ impl BootstrapState {
         if self.enroller.needs_to_join() {
             preflight::check_token_expiry(&self.config, SystemTime::now())?;
         }
-        if let Some(member) = self.enroller.join_if_needed().await? {
+        if let Some(member) =
+            self.enroller.join_if_needed(&self.restored.store.incarnations).await?
+        {
             if !member.trusted_before {
-                self.restored.trust_revision = Revision::default();
+                self.restored.store.trust.forget_version();
             }
-            self.save(&member.cluster, &[])?;
+            self.save(&member.cluster)?;
             if let Some(state) = &self.state {
                 state
                     .save_identity(&self.enroller.svid()?.current())
@@ -275,13 +245,14 @@ impl BootstrapState {
                 state.remove_join_key();
             }
         }
-        let attached = self.enroller.attach(None).await;
+        let attached = self.enroller.attach(None, &self.restored.store.incarnations).await;
         if let Err(AttemptError::Fatal(BootstrapError::Revoked { cause })) = &attached {
             self.discard_revoked_identity(cause)?;
             return Err(AttemptError::Retry("the saved identity was revoked".to_owned()));
         }
-        let (cluster, attached) = attached?;
-        self.save(&cluster, &attached.gateways)?;
+        let AttachOutcome { cluster, origin, attached } = attached?;
+        self.restored.attach(&origin, &attached)?;
+        self.save(&cluster)?;
         Ok((cluster, attached))
     }
 
@@ -302,25 +273,11 @@ impl BootstrapState {
         Ok(())
     }
 
-    fn save(
-        &self,
-        cluster: &ClusterFacts,
-        gateways: &[causeway_model::GatewayFacts],
-    ) -> Result<(), BootstrapError> {
+    fn save(&self, cluster: &ClusterFacts) -> Result<(), BootstrapError> {
         let Some(state) = &self.state else { return Ok(()) };
-        let snapshot = StateSnapshot {
-            cluster: cluster.clone(),
-            bundles: trusted_bundles(&self.bundles),
-            trust: self.restored.trust_revision,
-            gateways: gateways.to_vec(),
-            services: self.restored.services.clone(),
-            access: self.restored.access.clone(),
-            routes: self.restored.routes.clone(),
-            assigned: self.restored.assigned.clone(),
-            vips: self.restored.vips.clone(),
-            addresses: self.restored.addresses.clone(),
-            egress: self.restored.egress.clone(),
-        };
+        let RestoredState { store, lookups } = &self.restored;
+        let bundles = trusted_bundles(&self.bundles);
+        let snapshot = StateSnapshot::new(cluster.clone(), bundles, store, lookups.clone());
         Ok(state.save_snapshot(&snapshot)?)
     }
 }

@@ -10,12 +10,13 @@
 
 mod addresses;
 mod advice;
-mod assignment;
+mod configuration;
+mod configuration_feed;
+mod decision_log;
 mod endpoint_lookup;
-mod exports;
 mod gateway_resolver;
 mod hedged_query;
-mod ingress_updates;
+mod identity;
 mod instance_watches;
 mod outage_recovery;
 mod reattach;
@@ -23,12 +24,13 @@ mod reconnect_jitter;
 mod registration;
 mod report_queues;
 mod restart_detection;
-mod revision_gate;
 mod session;
 mod session_request;
 mod session_selection;
+mod session_table;
 mod shared_state;
 mod state_saver;
+mod storage;
 mod subscriptions;
 mod supervisor;
 mod svid_renewal;
@@ -36,14 +38,14 @@ mod svid_status;
 mod traffic_reports;
 mod vip_lookup;
 mod vips;
+mod workload;
 
 pub use addresses::{AddressCache, AddressStatus, AddressWatch, BalancingWatch, PlacementStatus};
+pub use configuration::{BackendPolicies, ExportedDomains};
 pub use endpoint_lookup::EndpointLookupError;
-pub use exports::ExportedDomains;
-pub use ingress_updates::BackendPolicies;
 pub use instance_watches::InstanceWatchGuard;
 pub use registration::RegistrationError;
-pub use shared_state::ControlStatus;
+pub use session_table::ControlStatus;
 pub use subscriptions::ServiceSubscription;
 pub use vips::VipQueryError;
 
@@ -55,7 +57,7 @@ use crate::sync::send_if_changed;
 use causeway_identity::{BundleStore, SvidSource};
 use causeway_model::ingress::IngressEntries;
 use causeway_model::{
-    ClusterFacts, ClusterId, Health, Locality, ServiceName, Vip, VipName, WorkloadId,
+    ClusterFacts, ClusterId, Defaults, Health, Locality, ServiceName, Vip, VipName, WorkloadId,
 };
 use causeway_runtime::Tasks;
 use causeway_transport::{Overlay, OverlayEndpoint};
@@ -93,7 +95,6 @@ impl ControlClient {
         let (shared, enroller) = ClientState::new(joined, overlay.clone(), config);
         let shared = Arc::new(shared);
         let token = tasks.token();
-        traffic_reports::describe_workload(&shared);
         tasks.spawn("control-reports", traffic_reports::run(shared.clone(), token.clone()));
         tasks.spawn_critical(
             "control-outages",
@@ -114,12 +115,12 @@ impl ControlClient {
 
     /// The sidecar's SVID, renewed automatically.
     pub fn svid(&self) -> SvidSource {
-        self.shared.svid.clone()
+        self.shared.identity.svid.clone()
     }
 
     /// The trust bundles of the local and linked clusters.
     pub fn bundles(&self) -> BundleStore {
-        self.shared.bundles.clone()
+        self.shared.identity.bundles.clone()
     }
 
     /// The sidecar's cluster.
@@ -129,12 +130,12 @@ impl ControlClient {
 
     /// The configured locality, else the platform's, else that of the gateway joined through.
     pub fn locality(&self) -> Locality {
-        self.shared.locality()
+        self.shared.workload.locality()
     }
 
     /// The workload id, which is new on every start.
     pub fn workload(&self) -> WorkloadId {
-        self.shared.workload
+        self.shared.workload.id
     }
 
     /// Subscribes to `service` until its last subscription is dropped.
@@ -198,17 +199,17 @@ impl ControlClient {
 
     /// The trust domains that each served service is exported to.
     pub fn exported(&self) -> watch::Receiver<ExportedDomains> {
-        self.shared.exported.subscribe()
+        self.shared.config.published.exports.subscribe()
     }
 
     /// The access policies of the served services.
     pub fn access(&self) -> watch::Receiver<Arc<ServedPolicies>> {
-        self.shared.access.subscribe()
+        self.shared.config.published.access.subscribe()
     }
 
     /// The routes of the subscribed and served services.
     pub fn routes(&self) -> watch::Receiver<Arc<RouteCache>> {
-        self.shared.routes.subscribe()
+        self.shared.config.published.routes.subscribe()
     }
 
     /// Watches an instance in any cluster until the guard is dropped.
@@ -221,64 +222,68 @@ impl ControlClient {
 
     /// The status of the control connections.
     pub fn status(&self) -> watch::Receiver<ControlStatus> {
-        self.shared.status.subscribe()
+        self.shared.sessions.status.subscribe()
     }
 
     /// Services that a platform controller assigned in addition to the configured ones. `None`
     /// until an assignment is received.
     pub fn assigned(&self) -> watch::Receiver<Option<Arc<Assigned>>> {
-        self.shared.assignment.subscribe()
+        self.shared.config.published.assigned.subscribe()
     }
 
     /// The configuration that a platform controller assigned to this ingress.
     pub fn ingress(&self) -> watch::Receiver<Option<Arc<IngressEntries>>> {
-        self.shared.ingress.current.subscribe()
+        self.shared.config.published.ingress.subscribe()
     }
 
     /// The access policies of this ingress's backends.
     pub fn backend_policies(&self) -> watch::Receiver<BackendPolicies> {
-        self.shared.ingress.policies.subscribe()
+        self.shared.config.published.backend_access.subscribe()
     }
 
-    /// How this sidecar dials itself. That changes with the cluster's keys.
-    pub fn own_endpoint(&self) -> Option<EndpointView> {
-        self.shared.own_endpoint()
+    /// The cluster's `defaults` setting. It arrives before the access policies.
+    pub fn defaults(&self) -> watch::Receiver<Defaults> {
+        self.shared.config.published.defaults.subscribe()
     }
 
     /// Replaces the served services, at most [`causeway_wire::control::MAX_SERVED`].
     pub fn serve(&self, services: Vec<ServedService>) {
-        self.shared.registration.send_if_modified(|registration| registration.serve(services));
+        self.shared
+            .workload
+            .registration
+            .send_if_modified(|registration| registration.serve(services));
     }
 
     /// Reports the health of a served service. Other services are ignored.
     pub fn report_health(&self, service: &ServiceName, health: Health) {
         self.shared
+            .workload
             .registration
             .send_if_modified(|registration| registration.set_health(service, health));
     }
 
     /// Reports which served services are reachable without the sidecar, bypassing access policies.
     pub fn report_exposed(&self, services: Vec<ServiceName>) {
-        send_if_changed(&self.shared.exposed, Exposed { services });
+        send_if_changed(&self.shared.workload.exposed, Exposed { services });
     }
 
     /// Marks every service as draining: new requests go elsewhere and requests in flight continue.
     pub fn drain(&self) {
-        self.shared.registration.send_if_modified(registration::LocalRegistration::drain);
+        self.shared.workload.registration.send_if_modified(registration::LocalRegistration::drain);
     }
 
     /// Stops saving state, because another process has taken over the state directory.
     pub fn release_state_dir(&self) {
-        self.shared.state_dir.iter().for_each(|state| state.release());
+        self.shared.storage.dir.iter().for_each(|state| state.release());
     }
 
     /// Deregisters this workload from every gateway and stops opening control connections. Takes at
     /// most 500 ms.
     pub async fn deregister(&self) {
         traffic_reports::report_traffic(&self.shared);
-        self.shared.leaving.cancel();
+        self.shared.sessions.leaving.cancel();
         let mut pending = JoinSet::new();
-        for requests in self.shared.sessions() {
+        for requests in self.shared.sessions.requests() {
             let (done, confirmed) = oneshot::channel();
             pending.spawn(async move {
                 // if the session ends first, its gateway sees the close, which has the same effect
@@ -298,8 +303,11 @@ impl ControlClient {
 impl std::fmt::Debug for ControlClient {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("ControlClient")
-            .field("workload", &self.shared.workload)
-            .field("state", &*self.shared.status.borrow())
+            .field("workload", &self.shared.workload.id)
+            .field("state", &*self.shared.sessions.status.borrow())
             .finish_non_exhaustive()
     }
 }
+
+#[cfg(test)]
+mod tests;

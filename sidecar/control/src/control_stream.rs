@@ -2,6 +2,7 @@
 //!
 //! Handles the order and timeouts of these frames. The caller interprets the responses.
 
+use crate::store::{GatewayOrigin, IncarnationError};
 use causeway_model::WorkloadId;
 use causeway_transport::is_revoked_close;
 use causeway_transport::{Connection, FrameError, FrameReader, FrameWriter};
@@ -31,6 +32,9 @@ pub(crate) enum ControlStreamError {
     /// The gateway closed the stream or sent an unexpected message.
     #[error("protocol violation: {0}")]
     Protocol(&'static str),
+    /// The sidecar does not follow the gateway's registry.
+    #[error(transparent)]
+    Incarnation(#[from] IncarnationError),
 }
 
 impl ControlStreamError {
@@ -74,6 +78,11 @@ impl ControlStream {
         tokio::time::timeout(WELCOME_TIMEOUT, handshake)
             .await
             .unwrap_or(Err(ControlStreamError::Timeout("hello", WELCOME_TIMEOUT)))
+    }
+
+    /// The gateway and its incarnation.
+    pub(crate) fn origin(&self) -> GatewayOrigin {
+        GatewayOrigin { node: self.welcome.node, lineage: self.welcome.lineage.clone() }
     }
 
     /// Sends the message that `build` creates from a request id, and returns the matching response.

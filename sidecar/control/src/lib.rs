@@ -25,6 +25,7 @@ mod metrics;
 mod refusal;
 mod routes;
 mod state_dir;
+mod store;
 mod sync;
 mod timestamp;
 mod trust_bundles;

@@ -1,7 +1,7 @@
 //! The state directory, which keeps the identity and cached state across restarts.
 //!
 //! `identity.pem` holds the key and SVID. `state.json` holds the cluster, trust bundles, gateways,
-//! services, access policies, routes and virtual addresses. While joining, `join-key.der` holds the
+//! services, the configuration store and virtual addresses. While joining, `join-key.der` holds the
 //! key, so that a restart after a lost response counts as the same use of the token. All files have
 //! mode 0600 and are written atomically.
 //!
@@ -10,8 +10,10 @@
 
 mod compat;
 mod error;
+mod saved_store;
 
 pub use error::StateDirError;
+pub(crate) use saved_store::{SavedLookups, SavedStore};
 
 use crate::access_policies::ServedPolicies;
 use crate::routes::RouteCache;
@@ -102,6 +104,9 @@ pub(crate) struct StateSnapshot {
     /// The egress policies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) egress: Option<Arc<EgressPolicies>>,
+    /// The rest of the configuration store.
+    #[serde(default)]
+    pub(crate) store: SavedStore,
 }
 
 /// The on-disk form of [`StateSnapshot`].
@@ -198,14 +203,7 @@ impl StateDir {
                 path = %path.display(), size = text.len(),
                 "the state file would be too large, saving it without services and routes"
             );
-            text = encode(
-                &path,
-                &StateSnapshot {
-                    services: Vec::new(),
-                    routes: RouteCache::default(),
-                    ..known.clone()
-                },
-            )?;
+            text = encode(&path, &known.without_services())?;
         }
         Ok(files::write_private(&path, &text)?)
     }

@@ -47,6 +47,7 @@ fn saved(domain: &str, ends: SystemTime) -> SavedState {
     let chain = ca.sign_svid(&key.csr().unwrap(), &id, ends - HOUR, HOUR).unwrap();
     let known = StateSnapshot {
         egress: None,
+        store: Default::default(),
         cluster: ClusterFacts {
             name: "iad".parse().unwrap(),
             id: ClusterId::new(7).unwrap(),
@@ -60,7 +61,7 @@ fn saved(domain: &str, ends: SystemTime) -> SavedState {
         access: Default::default(),
         routes: crate::routes::RouteCache::default(),
         assigned: None,
-        addresses: SavedAddresses::default(),
+        addresses: Default::default(),
         vips: Vec::new(),
     };
     SavedState { identity: Some(Svid::new(chain, key).unwrap()), snapshot: Some(known) }

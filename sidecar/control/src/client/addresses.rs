@@ -10,15 +10,14 @@ pub use queries::AddressWatch;
 pub use summaries::AddressStatus;
 
 use super::subscriptions::ServiceCache;
-use crate::state_dir::SavedAddresses;
+use crate::store::Delivery;
 use crate::sync::send_if_changed;
 use causeway_model::{NodeId, ServiceName};
 use causeway_wire::addresses::{
-    AddressAnswer, AddressIs, AddressQuery, BalancingRules, Placement, ServiceBalancing,
-    SummaryUpdate, WatchAddresses,
+    AddressAnswer, AddressIs, AddressQuery, AddressSummary, BalancingRules, Placement,
+    ServiceBalancing, SummaryUpdate, WatchAddresses,
 };
 use causeway_wire::control::ADDRESSES;
-use gateway_values::GatewayValues;
 use parking_lot::Mutex;
 use queries::AddressQueries;
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,26 +50,25 @@ pub struct AddressCache {
     queries: Mutex<AddressQueries>,
     /// Signals that the set of queries changed.
     queries_changed: watch::Sender<()>,
-    placements: Mutex<GatewayValues<Placement>>,
-    placement: watch::Sender<PlacementStatus>,
+    placement: watch::Receiver<PlacementStatus>,
     balancing: watch::Sender<BTreeMap<ServiceName, BalancingRules>>,
     /// Saved again until a gateway sends something newer.
-    restored: SavedAddresses,
+    restored: Option<AddressSummary>,
 }
 
 impl AddressCache {
-    pub(super) fn new(restored: SavedAddresses, services: Arc<ServiceCache>) -> Self {
-        let placement = restored.placement.clone();
+    pub(super) fn new(
+        restored: Option<AddressSummary>,
+        placement: watch::Receiver<PlacementStatus>,
+        services: Arc<ServiceCache>,
+    ) -> Self {
         Self {
             services,
             summaries: watch::Sender::default(),
             closed: watch::Sender::default(),
             queries: Mutex::default(),
             queries_changed: watch::Sender::default(),
-            placements: Mutex::default(),
-            placement: watch::Sender::new(
-                placement.map_or(PlacementStatus::Pending, PlacementStatus::Known),
-            ),
+            placement,
             balancing: watch::Sender::default(),
             restored,
         }
@@ -143,27 +141,14 @@ impl AddressCache {
 
     /// What the platform says about this workload.
     pub fn placement(&self) -> watch::Receiver<PlacementStatus> {
-        self.placement.subscribe()
+        let mut placement = self.placement.clone();
+        placement.mark_unchanged();
+        placement
     }
 
     /// The platform's rules for the subscribed services.
     pub fn balancing(&self) -> BalancingWatch {
         self.balancing.subscribe()
-    }
-
-    pub(super) fn known_placement(&self) -> Option<Placement> {
-        match &*self.placement.borrow() {
-            PlacementStatus::Known(placement) => Some(placement.clone()),
-            PlacementStatus::Pending | PlacementStatus::Unsupported => None,
-        }
-    }
-
-    /// Whether the services that `node` sends follow this workload's egress rules. A gateway that
-    /// has restarted does not know them until its controller reports.
-    pub(super) fn applies_egress_rules(&self, node: NodeId) -> bool {
-        let placements = self.placements.lock();
-        !placements.is_orphaned() && placements.entries().iter().any(|(from, _)| *from == node)
-            || !self.known_placement().is_some_and(|placement| placement.restricts_egress)
     }
 
     pub(super) fn queries_changed(&self) -> watch::Receiver<()> {
@@ -177,23 +162,17 @@ impl AddressCache {
 
     pub(super) fn on_session_opened(&self, node: NodeId, protocol: u16) {
         self.summaries.send_modify(|all| all.open(node, protocol >= ADDRESSES));
-        self.note_missing_support();
     }
 
-    pub(super) fn on_session_closed(&self, node: NodeId) {
+    pub(super) fn on_session_closed(&self, node: NodeId, now: Instant) {
         self.summaries.send_modify(|all| all.close(node));
-        self.note_missing_support();
         send_if_changed(&self.closed, self.summaries.borrow().closed());
-        self.queries.lock().remove_gateway(node, &self.services);
-        self.edit_placements(|all| all.remove(node));
+        self.queries.lock().remove_gateway(node, now, &self.services);
     }
 
-    fn note_missing_support(&self) {
-        if self.summaries.borrow().is_unsupported() {
-            let mut placements = self.placements.lock();
-            *placements = GatewayValues::default();
-            send_if_changed(&self.placement, PlacementStatus::Unsupported);
-        }
+    /// Whether all gateways are from a release that does not resolve addresses.
+    pub(super) fn is_unsupported(&self) -> bool {
+        self.summaries.borrow().is_unsupported()
     }
 
     /// Returns whether the update was valid.
@@ -204,22 +183,15 @@ impl AddressCache {
         is_valid
     }
 
-    pub(super) fn update_answer(&self, node: NodeId, answer: AddressIs) {
-        self.queries.lock().insert(node, answer, &self.services);
+    pub(super) fn update_answer(&self, delivery: Delivery, answer: AddressIs, now: Instant) {
+        self.queries.lock().insert(delivery, answer, now, &self.services);
         // wakes `destination`
         self.summaries.send_modify(|_| {});
     }
 
-    pub(super) fn update_placement(&self, node: NodeId, placement: Placement) {
-        self.edit_placements(|all| all.insert(node, placement));
-    }
-
-    fn edit_placements(&self, edit: impl FnOnce(&mut GatewayValues<Placement>)) {
-        let mut placements = self.placements.lock();
-        edit(&mut placements);
-        if let Some(newest) = placements.values().max_by_key(|placement| placement.revision) {
-            send_if_changed(&self.placement, PlacementStatus::Known(newest.clone()));
-        }
+    /// Gives up answers whose revision no gateway has reached within the grace period.
+    pub(super) fn expire_answers(&self, now: Instant) {
+        self.queries.lock().expire_answers(now, &self.services);
     }
 
     pub(super) fn update_balancing(&self, ServiceBalancing { service, rules }: ServiceBalancing) {
@@ -228,14 +200,13 @@ impl AddressCache {
         }
     }
 
-    /// Returns the state to save, and drops what is no longer used.
-    pub(super) fn snapshot(&self, now: Instant) -> SavedAddresses {
+    /// Returns the summary to save, and drops what is no longer used.
+    pub(super) fn snapshot(&self, now: Instant) -> Option<AddressSummary> {
         if self.queries.lock().expire(now) {
             self.queries_changed.send_replace(());
         }
         self.balancing.send_modify(|all| all.retain(|name, _| self.services.contains(name)));
-        let summary = self.summaries.borrow().latest().or(self.restored.summary.as_ref()).cloned();
-        SavedAddresses { summary, placement: self.known_placement() }
+        self.summaries.borrow().latest().or(self.restored.as_ref()).cloned()
     }
 }
 

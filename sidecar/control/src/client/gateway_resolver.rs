@@ -33,7 +33,7 @@ struct GatewayAddressCache {
 
 /// Keeps the overlay's gateways up to date until `token` is cancelled.
 pub(super) async fn run(shared: Arc<ClientState>, token: CancellationToken) {
-    let mut gateways = shared.gateways.subscribe();
+    let mut gateways = shared.config.published.gateways.subscribe();
     let mut paths = shared.overlay.gateway_changes();
     let mut placement = shared.addresses.placement();
     let mut near = Vec::new();
@@ -42,7 +42,7 @@ pub(super) async fn run(shared: Arc<ClientState>, token: CancellationToken) {
     let mut schedule = ResolveSchedule::default();
     loop {
         let facts = gateways.borrow_and_update().clone();
-        if std::mem::replace(&mut near, shared.near_gateways(&facts)) != near {
+        if std::mem::replace(&mut near, shared.workload.near_gateways(&facts)) != near {
             shared.overlay.set_near_gateways(near.clone());
         }
         // pass on literal addresses first: the DNS server may only be reachable through the mesh

@@ -32,12 +32,14 @@ pub(super) async fn query_gateways<Q: GatewayQuery>(
     shared: &ClientState,
     query: &Q,
 ) -> Option<Result<Q::Answer, Refusal>> {
-    let mut state = shared.status.subscribe();
+    let mut state = shared.sessions.status.subscribe();
     loop {
-        if shared.leaving.is_cancelled() || state.borrow_and_update().isolated_since.is_some() {
+        if shared.sessions.leaving.is_cancelled()
+            || state.borrow_and_update().isolated_since.is_some()
+        {
             return None;
         }
-        if let Some(response) = query_hedged(shared.sessions(), query).await {
+        if let Some(response) = query_hedged(shared.sessions.requests(), query).await {
             return Some(response);
         }
         // no session yet: the sidecar has just started or is reconnecting
@@ -67,10 +69,11 @@ pub(super) async fn query_hedged<Q: GatewayQuery>(
         match timeout(wait, in_flight.join_next()).await {
             Ok(Some(Ok(Some(Ok(known))))) => return Some(Ok(known)),
             Ok(Some(Ok(Some(Err(refusal))))) => {
+                tracing::debug!(cause = refusal.message, "a gateway refused a query");
                 refused = Some(more_specific_refusal(refused, refusal))
             }
-            // the gateway is slow, or its session ended
-            _ => {}
+            Ok(_) => tracing::debug!("a session ended before it answered a query"),
+            Err(_) => tracing::debug!(?wait, "a gateway is slow to answer a query"),
         }
     }
     refused.map(Err)

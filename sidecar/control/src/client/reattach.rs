@@ -6,9 +6,10 @@
 //!
 //! Also rejoins with the credential when the SVID is revoked or has expired.
 
-use super::shared_state::{ClientState, ControlStatus};
+use super::session_table::ControlStatus;
+use super::shared_state::ClientState;
 use super::svid_status::RevokedSvid;
-use crate::bootstrap::{Enroller, join_key};
+use crate::bootstrap::{AttachOutcome, Enroller, join_key};
 use crate::error::{AttemptError, BootstrapError};
 use causeway_model::Backoff;
 use std::sync::Arc;
@@ -40,8 +41,8 @@ pub(super) async fn run(
     mut enroller: Enroller,
     token: CancellationToken,
 ) -> Result<(), BootstrapError> {
-    let mut timer = ReattachTimer::new(shared.status.subscribe());
-    let mut revocation = shared.svid_status.revocation();
+    let mut timer = ReattachTimer::new(shared.sessions.status.subscribe());
+    let mut revocation = shared.identity.status.revocation();
     let mut rejoined = None;
     loop {
         let cause = tokio::select! {
@@ -74,7 +75,9 @@ async fn wait_for_revocation(
     loop {
         let found = revocation.borrow_and_update().clone();
         match found {
-            Some(found) if found.key == *shared.svid.current().key_hash() => return found.cause,
+            Some(found) if found.key == *shared.identity.svid.current().key_hash() => {
+                return found.cause;
+            }
             // cannot fail: the shared state owns the sender
             _ => drop(revocation.changed().await),
         }
@@ -96,20 +99,21 @@ async fn rejoin(
         return Err(end(", for the second time after rejoining"));
     }
     tracing::warn!(cause, "this workload's SVID was revoked, joining again");
-    enroller.rejoin_with_key(join_key(shared.state_dir.as_deref())?);
-    let gateways = shared.gateways.borrow().clone();
+    enroller.rejoin_with_key(join_key(shared.storage.dir.as_deref())?);
+    let gateways = shared.config.published.gateways.borrow().clone();
     enroller.set_hosts(&gateways);
     let mut backoff = Backoff::new(REJOIN_BACKOFF.0, REJOIN_BACKOFF.1);
+    let incarnations = shared.config.read(|store| store.incarnations.clone());
     let mut last = String::new();
     for _ in 0..MAX_REJOIN_ATTEMPTS {
-        match enroller.join_if_needed().await {
+        match enroller.join_if_needed(&incarnations).await {
             Ok(member) => {
-                shared.on_rejoined(member.is_some_and(|member| member.trusted_before));
-                shared.save_identity(shared.svid.current()).await;
-                shared.state_dir.iter().for_each(|dir| dir.remove_join_key());
+                shared.config.on_rejoined(member.is_some_and(|member| member.trusted_before));
+                shared.storage.save_identity(shared.identity.svid.current()).await;
+                shared.storage.dir.iter().for_each(|dir| dir.remove_join_key());
                 *rejoined = Some(Instant::now());
                 tracing::info!(
-                    id = %shared.svid.current().id(),
+                    id = %shared.identity.svid.current().id(),
                     "joined again after the SVID was revoked"
                 );
                 return Ok(());
@@ -117,7 +121,10 @@ async fn rejoin(
             Err(AttemptError::Fatal(error)) => {
                 return Err(end(&format!(", and rejoining failed: {error}")));
             }
-            Err(AttemptError::Retry(cause) | AttemptError::Overloaded(cause)) => last = cause,
+            Err(AttemptError::Retry(cause) | AttemptError::Overloaded(cause)) => {
+                tracing::debug!(cause, "cannot join again yet");
+                last = cause;
+            }
         }
         tokio::time::sleep(backoff.next_delay(rand::random())).await;
     }
@@ -167,10 +174,10 @@ impl ReattachTimer {
 }
 
 async fn attach(shared: &ClientState, enroller: &mut Enroller) {
-    let gateways = shared.gateways.borrow().clone();
+    let gateways = shared.config.published.gateways.borrow().clone();
     enroller.set_hosts(&gateways);
     let began = Instant::now();
-    let svid = shared.svid.current();
+    let svid = shared.identity.svid.current();
     match try_attach(shared, enroller).await {
         Ok(()) => {
             tracing::info!(took = ?began.elapsed(), "reattached after losing all gateways")
@@ -184,7 +191,7 @@ async fn attach(shared: &ClientState, enroller: &mut Enroller) {
             tracing::warn!(cause, "cannot reattach: no gateway is reachable")
         }
         Err(AttemptError::Fatal(BootstrapError::Revoked { cause })) => {
-            shared.on_svid_revoked(&svid, cause)
+            shared.identity.on_revoked(&svid, cause)
         }
         Err(AttemptError::Fatal(error)) if enroller.needs_to_join() => {
             tracing::error!(
@@ -203,21 +210,22 @@ async fn attach(shared: &ClientState, enroller: &mut Enroller) {
 }
 
 async fn try_attach(shared: &ClientState, enroller: &mut Enroller) -> Result<(), AttemptError> {
-    if let Some(member) = enroller.join_if_needed().await? {
-        shared.on_rejoined(member.trusted_before);
-        shared.save_identity(shared.svid.current()).await;
+    let incarnations = shared.config.read(|store| store.incarnations.clone());
+    if let Some(member) = enroller.join_if_needed(&incarnations).await? {
+        shared.config.on_rejoined(member.trusted_before);
+        shared.storage.save_identity(shared.identity.svid.current()).await;
     }
-    let (_, attached) = enroller.attach(Some(shared.workload)).await?;
-    if attached.workload != shared.workload {
+    let AttachOutcome { origin, attached, .. } =
+        enroller.attach(Some(shared.workload.id), &incarnations).await?;
+    if attached.workload != shared.workload.id {
         // open connections use the old id, which cannot be changed
         return Err(AttemptError::Retry(format!(
             "the gateway assigned this sidecar the new instance id {} instead of {}; restart the \
              sidecar if this persists",
-            attached.workload, shared.workload
+            attached.workload, shared.workload.id
         )));
     }
-    shared.update_keys(attached.cid_keys, attached.probe_key);
-    shared.update_gateways(attached.gateways);
+    shared.on_reattached(&origin, attached)?;
     Ok(())
 }
 

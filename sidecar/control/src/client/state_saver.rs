@@ -1,13 +1,15 @@
-//! Saves the cached state to disk shortly after it changes, and new roots immediately.
+//! Saves the cached state to disk shortly after it changes, and new configuration immediately.
 
 use super::shared_state::ClientState;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 /// How long to collect changes before saving.
 const DEBOUNCE: Duration = Duration::from_secs(1);
+/// The same for configuration, of which one change arrives as several messages.
+const URGENT_DEBOUNCE: Duration = Duration::from_millis(50);
 /// Minimum time between saves. Services change constantly, and each save rewrites the file and
 /// syncs twice.
 const MIN_SAVE_INTERVAL: Duration = Duration::from_secs(10);
@@ -19,12 +21,16 @@ pub(super) async fn run(shared: Arc<ClientState>, token: CancellationToken) {
     let mut not_before = Instant::now();
     loop {
         let due = async {
-            shared.dirty.notified().await;
+            shared.storage.wait_changed().await;
             sleep_until(not_before.max(Instant::now()) + DEBOUNCE).await;
+        };
+        let urgent = async {
+            shared.storage.wait_urgent().await;
+            sleep(URGENT_DEBOUNCE).await;
         };
         tokio::select! {
             () = token.cancelled() => break,
-            () = shared.save_now.notified() => {}
+            () = urgent => {}
             () = due => {}
         }
         save(&shared).await;
@@ -36,7 +42,7 @@ pub(super) async fn run(shared: Arc<ClientState>, token: CancellationToken) {
 /// Saves the state, then acknowledges its roots. A failed write is retried, but its roots are
 /// acknowledged too: one full disk must not block a root rotation for the whole cluster.
 async fn save(shared: &ClientState) {
-    let Some(state) = shared.state_dir.clone() else { return };
+    let Some(state) = shared.storage.dir.clone() else { return };
     let known = shared.snapshot();
     let own = known.bundles.iter().find(|bundle| bundle.trust_domain == known.cluster.trust_domain);
     let roots = own.map(|bundle| bundle.roots.clone()).unwrap_or_default();
@@ -51,12 +57,12 @@ async fn save(shared: &ClientState) {
     };
     if let Ok(Err(error)) = saved {
         shared.metrics.save_errors.inc();
-        shared.dirty.notify_one();
+        shared.storage.save_later();
         tracing::warn!(
             %error, reason = error.reason(),
             "cannot save the cached state, retrying: if this sidecar restarts after a root \
              rotation, it may need a new token"
         );
     }
-    shared.on_save_attempted(roots);
+    shared.config.read(|store| shared.identity.on_save_attempted(roots, store.trust_revision()));
 }

@@ -193,6 +193,11 @@ impl ServiceCache {
         changed
     }
 
+    /// Drops the services without subscribers.
+    pub(super) fn forget_idle(&self) {
+        self.entries.lock().by_name.retain(|_, entry| entry.users > 0);
+    }
+
     /// Whether `name` is subscribed or was used recently.
     pub(super) fn contains(&self, name: &ServiceName) -> bool {
         self.entries.lock().by_name.contains_key(name)

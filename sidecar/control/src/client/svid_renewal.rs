@@ -27,18 +27,18 @@ const MIN_RETRY_DELAY: Duration = Duration::from_millis(200);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Renews the SVID until `token` is cancelled.
 pub(super) async fn run(shared: Arc<ClientState>, token: CancellationToken) {
-    let mut state = shared.status.subscribe();
-    let mut requested = shared.svid_status.requested();
+    let mut state = shared.sessions.status.subscribe();
+    let mut requested = shared.identity.status.requested();
     // earliest retry after a failure
     let mut retry_at: Option<Instant> = None;
     let mut clock = ClockWatch::start();
     loop {
-        let svid = shared.svid.current();
+        let svid = shared.identity.svid.current();
         let expires = i64::try_from(unix_secs(svid.not_after())).unwrap_or(i64::MAX);
         shared.metrics.svid_expires_at.set(expires);
         let due = *requested.borrow_and_update();
         let left = time_left(&svid, due, SystemTime::now());
-        let disconnected = shared.sessions().is_empty();
+        let disconnected = shared.sessions.requests().is_empty();
         let now = Instant::now();
         let wait = match (left, retry_at.filter(|retry_at| *retry_at > now)) {
             (Some(left), _) => left.min(MAX_SLEEP),
@@ -103,7 +103,7 @@ async fn try_renew(shared: &ClientState) -> Option<Duration> {
         Err(error) => {
             let cause = error.to_string();
             shared.metrics.renewals_failed.inc();
-            let svid = shared.svid.current();
+            let svid = shared.identity.svid.current();
             let expires_at = format_timestamp(unix_secs(svid.not_after()));
             let delay = match is_valid(&svid, SystemTime::now()) {
                 true => RETRY_INTERVAL,
@@ -119,10 +119,13 @@ async fn try_renew(shared: &ClientState) -> Option<Duration> {
 async fn renew(shared: &ClientState) -> Result<Arc<Svid>, SvidRequestError> {
     let key = KeyPair::generate()?;
     let mut last = SvidRequestError::NoSession;
-    for session in shared.sessions() {
+    for session in shared.sessions.requests() {
         match renew_through(&session, key.clone(), shared).await {
             Ok(svid) => return Ok(svid),
-            Err(error) => last = error,
+            Err(error) => {
+                tracing::debug!(%error, "a gateway did not renew the SVID");
+                last = error;
+            }
         }
     }
     Err(last)
@@ -145,12 +148,14 @@ async fn renew_through(
         reply.ok_or(SvidRequestError::SessionClosed)?.map_err(SvidRequestError::Refused)?;
     let domain = &shared.cluster.trust_domain;
     let (svid, bundle) = verify_issued(issued, key, domain, None, SystemTime::now())?;
-    if svid.id() != shared.svid.current().id() {
+    if svid.id() != shared.identity.svid.current().id() {
         return Err(SvidRequestError::OtherIdentity(svid.id().clone()));
     }
-    let current = shared.install_renewed_svid(svid, bundle)?;
-    shared.save_identity(current.clone()).await;
-    shared.dirty.notify_one();
+    let current = shared
+        .config
+        .read(|store| shared.identity.install_renewed(svid, bundle, store.trust_revision()))?;
+    shared.storage.save_identity(current.clone()).await;
+    shared.storage.save_later();
     Ok(current)
 }
 

@@ -6,7 +6,6 @@
 use super::shared_state::ClientState;
 use causeway_runtime::clock::{unix_now, unix_secs};
 use causeway_runtime::logs;
-use causeway_telemetry::ObservingWorkload;
 use causeway_wire::control::ToGateway;
 use causeway_wire::telemetry::details::TrafficDetails;
 use causeway_wire::telemetry::{
@@ -22,20 +21,9 @@ use tokio_util::sync::CancellationToken;
 /// Minimum time between reports of changed problems.
 const MIN_PROBLEM_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Tells the sink which workload it observes.
-pub(super) fn describe_workload(shared: &ClientState) {
-    let names = shared.cluster_names.clone();
-    shared.traffic.set_workload(ObservingWorkload {
-        identity: shared.svid.current().id().clone(),
-        locality: shared.locality(),
-        description: shared.traffic.description(),
-        cluster_name: Box::new(move |domain| names.get(domain)),
-    });
-}
-
 /// Reports until `stop` is cancelled. Without traffic, it only wakes for the status.
 pub(super) async fn run(shared: Arc<ClientState>, stop: CancellationToken) {
-    let mut queues = shared.report_queues.changes();
+    let mut queues = shared.reports.queues.changes();
     // both timers stay in phase, so the status needs no wakeup of its own while there is traffic
     let [mut traffic, mut status] = [REPORT_INTERVAL, STATUS_INTERVAL].map(interval);
     traffic.set_missed_tick_behavior(MissedTickBehavior::Skip);
@@ -44,14 +32,14 @@ pub(super) async fn run(shared: Arc<ClientState>, stop: CancellationToken) {
     let mut sent = None;
     loop {
         let traffic_due = async {
-            shared.traffic.has_traffic().await;
+            shared.reports.traffic.has_traffic().await;
             traffic.tick().await
         };
         let problems_changed = async {
             if last_status.elapsed() < MIN_PROBLEM_INTERVAL {
                 sleep_until(last_status + MIN_PROBLEM_INTERVAL).await;
             }
-            shared.traffic.problems_changed().await;
+            shared.reports.traffic.problems_changed().await;
         };
         tokio::select! {
             () = stop.cancelled() => return,
@@ -92,12 +80,12 @@ fn rounded(mut status: SidecarStatus) -> SidecarStatus {
 /// Queues the traffic since the last report, if there was any.
 pub(super) fn report_traffic(shared: &ClientState) {
     let now = std::time::Instant::now();
-    let report = shared.traffic.take_report(now);
-    let details = shared.traffic.take_details(now);
+    let report = shared.reports.traffic.take_report(now);
+    let details = shared.reports.traffic.take_details(now);
     if report != TrafficReport::default() {
         match reserve(shared) {
             Some(queue) => drop(queue.send(report.into())),
-            None => shared.traffic.count_discarded(&report),
+            None => shared.reports.traffic.count_discarded(&report),
         }
     }
     if details != TrafficDetails::default()
@@ -106,10 +94,10 @@ pub(super) fn report_traffic(shared: &ClientState) {
         queue.send(details.into());
     }
     // these wait for a gateway, because an allow list needs every destination
-    if shared.traffic.has_outside()
+    if shared.reports.traffic.has_outside()
         && let Some(queue) = reserve(shared)
     {
-        queue.send(shared.traffic.take_outside().into());
+        queue.send(shared.reports.traffic.take_outside().into());
     }
 }
 
@@ -117,7 +105,7 @@ pub(super) fn report_traffic(shared: &ClientState) {
 /// a stalled gateway would arrive all at once later.
 fn reserve(shared: &ClientState) -> Option<mpsc::OwnedPermit<ToGateway>> {
     let paths = shared.overlay.gateways();
-    shared.report_queues.reserve(|node| paths.iter().any(|path| path.node == node && path.alive))
+    shared.reports.queues.reserve(|node| paths.iter().any(|path| path.node == node && path.alive))
 }
 
 fn status_of(shared: &ClientState) -> SidecarStatus {
@@ -126,10 +114,10 @@ fn status_of(shared: &ClientState) -> SidecarStatus {
     SidecarStatus {
         host: bounded_text(&rustix::system::uname().nodename().to_string_lossy()),
         unix_time: unix_now(),
-        svid_expires_at: unix_secs(shared.svid.current().not_after()),
+        svid_expires_at: unix_secs(shared.identity.svid.current().not_after()),
         gateway_rtt_us: rtt.map(|rtt| u32::try_from(rtt.as_micros()).unwrap_or(u32::MAX)),
         uses_tcp: gateway.is_some_and(|path| path.over_tcp),
         log_filter: bounded_text(&logs::current_filter()),
-        ..shared.traffic.status()
+        ..shared.reports.traffic.status()
     }
 }

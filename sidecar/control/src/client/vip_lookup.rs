@@ -57,8 +57,15 @@ fn start_or_join_query(
             Err(_) => Err(VipQueryError::Timeout),
         };
         match &result {
-            Ok(known) => shared.cache_vip(known.clone()),
-            Err(_) => _ = shared.metrics.vip_failures.inc(),
+            Ok(known) => {
+                if shared.vips.insert(known.clone()) {
+                    shared.storage.save_later();
+                }
+            }
+            Err(error) => {
+                shared.metrics.vip_failures.inc();
+                tracing::debug!(?query, %error, "cannot look up a virtual address");
+            }
         }
         // remove only after caching, so that later callers find the result
         shared.vips.in_flight().remove(&query);

@@ -14,6 +14,7 @@ use causeway_model::{Vip, VipName};
 use causeway_wire::control::{AskVip, FindVip, ToGateway};
 use causeway_wire::view::Refusal;
 use parking_lot::{Mutex, MutexGuard, RwLock};
+use prometheus_client::metrics::gauge::Gauge;
 use std::collections::HashMap;
 use tokio::sync::watch;
 
@@ -57,18 +58,20 @@ impl VipQuery {
 #[derive(Debug)]
 pub(super) struct VipResolver {
     cache: RwLock<VipCache>,
+    /// The number of cached entries.
+    count: Gauge,
     /// Concurrent identical queries share one result.
     in_flight: Mutex<HashMap<VipQuery, watch::Receiver<Option<VipQueryResult>>>>,
 }
 
 impl VipResolver {
     /// Creates a resolver with the saved entries.
-    pub(super) fn new(saved: Vec<NamedVip>) -> Self {
-        let mut cache = VipCache::default();
-        for (name, vip) in saved {
-            cache.insert(name, vip);
+    pub(super) fn new(saved: Vec<NamedVip>, count: Gauge) -> Self {
+        let resolver = Self { cache: RwLock::default(), count, in_flight: Mutex::default() };
+        for entry in saved {
+            resolver.insert(entry);
         }
-        Self { cache: RwLock::new(cache), in_flight: Mutex::default() }
+        resolver
     }
 
     /// The cached virtual address of `name`.
@@ -79,11 +82,6 @@ impl VipResolver {
     /// All cached entries, roughly oldest first.
     pub(super) fn entries(&self) -> Vec<NamedVip> {
         self.cache.read().all()
-    }
-
-    /// Number of cached entries.
-    pub(super) fn count(&self) -> usize {
-        self.cache.read().len()
     }
 
     /// The cached result of `query`.
@@ -99,7 +97,10 @@ impl VipResolver {
 
     /// Caches an entry. Returns whether it is new.
     pub(super) fn insert(&self, (name, vip): NamedVip) -> bool {
-        self.cache.write().insert(name, vip)
+        let mut cache = self.cache.write();
+        let is_new = cache.insert(name, vip);
+        self.count.set(i64::try_from(cache.len()).unwrap_or(i64::MAX));
+        is_new
     }
 
     pub(super) fn in_flight(

@@ -3,7 +3,7 @@
 //! Gateways resend the skipped parts. The cluster, bundles and gateways are required, because no
 //! gateway can be contacted without them.
 
-use super::{SavedAddresses, StateFile, StateSnapshot};
+use super::{SavedAddresses, SavedStore, StateFile, StateSnapshot};
 use crate::access_policies::ServedPolicies;
 use crate::routes::RouteCache;
 use causeway_model::{Vip, VipName};
@@ -28,7 +28,13 @@ pub(super) fn read(bytes: &[u8], path: &Path) -> Result<StateSnapshot, Error> {
     drop_if_invalid::<Vec<(VipName, Vip)>>(&mut known, "vips", path);
     drop_if_invalid::<causeway_wire::control::EgressPolicies>(&mut known, "egress", path);
     drop_if_invalid::<SavedAddresses>(&mut known, "addresses", path);
-    serde_json::from_value(Value::Object(known))
+    drop_if_invalid::<SavedStore>(&mut known, "store", path);
+    let has_routes = known.contains_key("routes");
+    let mut snapshot: StateSnapshot = serde_json::from_value(Value::Object(known))?;
+    if !has_routes {
+        snapshot.drop_routes();
+    }
+    Ok(snapshot)
 }
 
 /// Removes `field` from `known` if it does not parse as `T`.

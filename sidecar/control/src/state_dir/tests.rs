@@ -103,6 +103,7 @@ fn known(ca: &ClusterCa) -> StateSnapshot {
     let gateways = vec![gateway];
     StateSnapshot {
         egress: Some(Default::default()),
+        store: SavedStore::default(),
         cluster,
         bundles,
         trust: Revision(12),
@@ -251,4 +252,19 @@ fn a_uri_saved_as_jwks_is_read_as_jwks_uri() {
     known.access = serde_json::from_str(&issuer("jwksUri")).unwrap();
     let earlier: Value = serde_json::from_str(&issuer("jwks")).unwrap();
     assert_eq!(read_after(&known, |all| all["access"] = earlier).unwrap(), known);
+}
+
+#[test]
+fn the_state_of_an_earlier_release_passes_through_the_store_unchanged() {
+    let known = known(&ca());
+    let earlier = read_after(&known, |all| drop(all.as_object_mut().unwrap().remove("store")));
+    let (store, lookups) = earlier.unwrap().into_store();
+    let saved = StateSnapshot::new(known.cluster.clone(), known.bundles.clone(), &store, lookups);
+    assert_eq!(StateSnapshot { store: SavedStore::default(), ..saved.clone() }, known);
+
+    let unreadable = read_after(&saved, |all| all["routes"] = json!("teleport")).unwrap();
+    for without_routes in [unreadable, saved.without_services()] {
+        let (store, _) = without_routes.into_store();
+        assert_eq!(store.routes.iter().count(), 0, "dropped routes are unknown, not deleted");
+    }
 }

@@ -1,7 +1,8 @@
 //! The watched addresses and their answers.
 
-use super::gateway_values::GatewayValues;
+use crate::client::decision_log::log_decision;
 use crate::client::subscriptions::{ServiceCache, ServiceSubscription};
+use crate::store::{Delivery, PlatformValue};
 use crate::sync::send_if_changed;
 use causeway_model::{NodeId, ServiceName};
 use causeway_wire::addresses::{
@@ -21,8 +22,7 @@ pub type AddressWatch = watch::Receiver<Option<Arc<AddressAnswer>>>;
 #[derive(Debug)]
 struct CachedQuery {
     query: AddressQuery,
-    /// The answers with their platform revisions.
-    answers: GatewayValues<(u64, Arc<AddressAnswer>)>,
+    answers: PlatformValue<Arc<AddressAnswer>>,
     best: watch::Sender<Option<Arc<AddressAnswer>>>,
     /// Keeps the service that it leads to up to date between connections.
     subscription: Option<ServiceSubscription>,
@@ -32,12 +32,25 @@ struct CachedQuery {
 }
 
 impl CachedQuery {
-    fn publish(&mut self, services: &Arc<ServiceCache>) {
+    /// The newest answer, except that connected gateways decide whether an endpoint runs. That
+    /// is liveness, which has no revision.
+    fn best_answer(&self) -> Option<&Arc<AddressAnswer>> {
+        let is_running = |answer: &Arc<AddressAnswer>| {
+            matches!(**answer, AddressAnswer::Instance { endpoint: Some(_), .. })
+        };
+        let held = self.answers.value()?;
         // A gateway that has just started knows the instances before it knows their sidecars.
-        let best = self.answers.values().max_by_key(|(revision, answer)| {
-            (matches!(**answer, AddressAnswer::Instance { endpoint: Some(_), .. }), *revision)
-        });
-        let best = best.map(|(_, answer)| Arc::clone(answer));
+        let mut report = self.answers.newest_report(is_running);
+        if report.is_none() && is_running(held) {
+            report = self
+                .answers
+                .newest_report(|answer| matches!(**answer, AddressAnswer::Instance { .. }));
+        }
+        Some(report.map_or(held, |(_, answer)| answer))
+    }
+
+    fn publish(&mut self, services: &Arc<ServiceCache>) {
+        let best = self.best_answer().cloned();
         self.subscription = best.as_deref().and_then(service).map(|name| services.subscribe(name));
         self.is_host &= best.as_deref() == Some(&AddressAnswer::Outside);
         send_if_changed(&self.best, best);
@@ -67,6 +80,8 @@ pub(super) struct AddressQueries {
     by_id: BTreeMap<u64, CachedQuery>,
     ids: HashMap<AddressQuery, u64>,
     last_id: u64,
+    /// Whether any answer may be waiting for the end of its grace period.
+    has_disputes: bool,
 }
 
 impl AddressQueries {
@@ -98,8 +113,9 @@ impl AddressQueries {
     /// Whether all `gateways` have answered `query`.
     pub(super) fn is_answered_by(&self, query: &AddressQuery, gateways: &[NodeId]) -> bool {
         let cached = self.ids.get(query).and_then(|id| self.by_id.get(id));
-        let answers = cached.map_or(&[][..], |cached| cached.answers.entries());
-        gateways.iter().all(|gateway| answers.iter().any(|(node, _)| node == gateway))
+        gateways
+            .iter()
+            .all(|node| cached.is_some_and(|cached| cached.answers.is_reported_by(*node)))
     }
 
     /// Adds a query, if necessary in place of the least recently used ones.
@@ -114,7 +130,7 @@ impl AddressQueries {
         let (best, watch) = watch::channel(None);
         self.last_id += 1;
         self.ids.insert(query.clone(), self.last_id);
-        let answers = GatewayValues::default();
+        let answers = PlatformValue::default();
         let cached =
             CachedQuery { query, answers, best, subscription: None, used_at: now, is_host: false };
         self.by_id.insert(self.last_id, cached);
@@ -137,20 +153,46 @@ impl AddressQueries {
 
     pub(super) fn insert(
         &mut self,
-        node: NodeId,
+        delivery: Delivery,
         received: AddressIs,
+        now: Instant,
         services: &Arc<ServiceCache>,
     ) {
         if let Some(cached) = self.by_id.get_mut(&received.query) {
-            cached.answers.insert(node, (received.revision, Arc::new(received.answer)));
+            let answer = Arc::new(received.answer);
+            let decision = cached.answers.offer(delivery, Arc::clone(&answer), now);
+            log_decision("address", service(&answer), delivery, decision);
+            self.has_disputes |= cached.answers.is_disputed();
             cached.publish(services);
         }
     }
 
-    pub(super) fn remove_gateway(&mut self, node: NodeId, services: &Arc<ServiceCache>) {
+    pub(super) fn remove_gateway(
+        &mut self,
+        node: NodeId,
+        now: Instant,
+        services: &Arc<ServiceCache>,
+    ) {
         for cached in self.by_id.values_mut() {
-            cached.answers.remove(node);
+            cached.answers.withdraw(node, now);
+            self.has_disputes |= cached.answers.is_disputed();
             cached.publish(services);
+        }
+    }
+
+    pub(super) fn expire_answers(&mut self, now: Instant, services: &Arc<ServiceCache>) {
+        if !std::mem::take(&mut self.has_disputes) {
+            return;
+        }
+        for cached in self.by_id.values_mut() {
+            if cached.answers.expire(now) {
+                tracing::debug!(
+                    query = ?cached.query,
+                    "accepted an older answer, because no gateway has the newer one"
+                );
+                cached.publish(services);
+            }
+            self.has_disputes |= cached.answers.is_disputed();
         }
     }
 

@@ -1,5 +1,7 @@
 use super::*;
 use crate::metrics::ClientMetrics;
+use crate::store::{ConfigStore, PLATFORM_GRACE, Source};
+use causeway_model::{Incarnation, Revision};
 use causeway_wire::addresses::{AddressAnswer, AddressFlags, AddressSummary, MAX_ADDRESS_QUERIES};
 
 const A: NodeId = NodeId(1);
@@ -7,10 +9,17 @@ const B: NodeId = NodeId(2);
 
 fn cache() -> AddressCache {
     let services = ServiceCache::new(Vec::new(), Instant::now(), ClientMetrics::default());
-    let cache = AddressCache::new(SavedAddresses::default(), Arc::new(services));
+    let (_, placement) = watch::channel(PlacementStatus::Pending);
+    let cache = AddressCache::new(None, placement, Arc::new(services));
     cache.on_session_opened(A, ADDRESSES);
     cache.on_session_opened(B, ADDRESSES);
     cache
+}
+
+fn receive(cache: &AddressCache, gateway: NodeId, answer: AddressIs) {
+    let source = Source { gateway, incarnation: Incarnation(0) };
+    let delivery = ConfigStore::default().delivery(source, Revision(answer.revision));
+    cache.update_answer(delivery, answer, Instant::now());
 }
 
 fn addr(port: usize) -> SocketAddr {
@@ -35,8 +44,8 @@ fn an_address_stays_meshed_through_lagging_lost_and_restarted_gateways() {
     send(&cache, A, summary(AddressFlags { meshed: true, ..Default::default() }));
     send(&cache, B, summary(AddressFlags::default()));
     assert_eq!(status(), Some(AddressStatus::Meshed));
-    cache.on_session_closed(B);
-    cache.on_session_closed(A);
+    cache.on_session_closed(B, Instant::now());
+    cache.on_session_closed(A, Instant::now());
     cache.on_session_opened(A, ADDRESSES);
     let mut parts = summary(AddressFlags { node: true, ..Default::default() });
     let rest = parts.split_off(1);
@@ -46,7 +55,7 @@ fn an_address_stays_meshed_through_lagging_lost_and_restarted_gateways() {
     assert_eq!(status(), Some(AddressStatus::Outside));
     cache.on_session_opened(B, ADDRESSES - 1);
     assert_eq!(status(), Some(AddressStatus::Outside));
-    cache.on_session_closed(A);
+    cache.on_session_closed(A, Instant::now());
     assert_eq!(status(), Some(AddressStatus::Unsupported));
 }
 
@@ -56,9 +65,9 @@ fn an_address_is_closed_only_while_all_connected_gateways_say_so() {
     send(&cache, A, summary(AddressFlags { closed: true, ..Default::default() }));
     send(&cache, B, summary(AddressFlags::default()));
     assert!(cache.closed().borrow().is_empty());
-    cache.on_session_closed(B);
+    cache.on_session_closed(B, Instant::now());
     assert_eq!(*cache.closed().borrow(), [addr(80).ip()].into());
-    cache.on_session_closed(A);
+    cache.on_session_closed(A, Instant::now());
     assert!(cache.closed().borrow().is_empty());
 }
 
@@ -69,14 +78,16 @@ fn the_newest_answer_wins_and_outlives_its_gateway() {
     assert_eq!(answer(), None);
     let query = cache.query_changes(&mut BTreeSet::new())[0].add[0].0;
     let service = AddressAnswer::Service { name: "db.shop".parse().unwrap(), port: 80 };
-    cache.update_answer(A, AddressIs { query, revision: 9, answer: service.clone() });
-    cache.update_answer(B, AddressIs { query, revision: 8, answer: AddressAnswer::Outside });
+    receive(&cache, A, AddressIs { query, revision: 9, answer: service.clone() });
+    receive(&cache, B, AddressIs { query, revision: 8, answer: AddressAnswer::Outside });
     assert_eq!(answer().as_deref(), Some(&service));
-    cache.on_session_closed(B);
-    cache.on_session_closed(A);
+    cache.on_session_closed(B, Instant::now());
+    cache.on_session_closed(A, Instant::now());
     assert_eq!(answer().as_deref(), Some(&service));
     // The platform may have been restored from a backup.
-    cache.update_answer(B, AddressIs { query, revision: 1, answer: AddressAnswer::Outside });
+    receive(&cache, B, AddressIs { query, revision: 1, answer: AddressAnswer::Outside });
+    assert_eq!(answer().as_deref(), Some(&service), "or the gateway lags");
+    cache.expire_answers(Instant::now() + PLATFORM_GRACE);
     assert_eq!(answer().as_deref(), Some(&AddressAnswer::Outside));
 }
 
@@ -103,7 +114,7 @@ fn only_a_gateway_that_lists_an_address_can_declare_it_outside() {
     let answer = cache.watch(AddressQuery::Destination(addr(80))).unwrap();
     let query = cache.query_changes(&mut BTreeSet::new())[0].add[0].0;
     for (node, is_reliable) in [(B, false), (A, true)] {
-        cache.update_answer(node, AddressIs { query, revision: 1, answer: AddressAnswer::Outside });
+        receive(&cache, node, AddressIs { query, revision: 1, answer: AddressAnswer::Outside });
         assert_eq!(cache.is_reliable(addr(80), &answer), is_reliable);
     }
 }
@@ -132,7 +143,7 @@ async fn a_new_service_is_vacant_until_it_has_endpoints() {
     let answer_outside = || {
         assert_eq!(*cache.watch(AddressQuery::Destination(addr(80))).unwrap().borrow(), None);
         let query = cache.query_changes(&mut BTreeSet::new())[0].add.last().unwrap().0;
-        cache.update_answer(A, AddressIs { query, revision: 1, answer: AddressAnswer::Outside });
+        receive(&cache, A, AddressIs { query, revision: 1, answer: AddressAnswer::Outside });
     };
     answer_outside();
     send(&cache, A, empty.snapshot());
@@ -140,25 +151,4 @@ async fn a_new_service_is_vacant_until_it_has_endpoints() {
     answer_outside();
     cache.destination(addr(80)).await;
     assert!(is_listed().await, "a host waits only once");
-}
-
-#[test]
-fn only_a_gateway_that_knows_the_workload_applies_its_egress_rules() {
-    let cache = cache();
-    let trusted = || [A, B].map(|node| cache.applies_egress_rules(node));
-    for restricts_egress in [false, true] {
-        let remote_callers = Default::default();
-        let placement = Placement {
-            revision: 1,
-            locality: None,
-            network_policies: None,
-            remote_callers,
-            restricts_egress,
-        };
-        cache.update_placement(A, placement);
-        assert_eq!(trusted(), [true, !restricts_egress]);
-    }
-    cache.on_session_closed(A);
-    cache.on_session_opened(A, ADDRESSES);
-    assert_eq!(trusted(), [false, false]);
 }

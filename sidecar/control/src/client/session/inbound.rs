@@ -1,19 +1,17 @@
 //! Handles the messages that a gateway sends on a control connection.
 
+use super::super::configuration::InvalidMessage;
+use super::super::configuration_feed::ConfigurationFeed;
 use super::super::subscriptions::PublishOutcome;
-use super::super::traffic_reports::describe_workload;
 use super::{ClientState, SessionContext, SessionEvent};
-use crate::access_policies::PendingPolicies;
 use crate::control_stream::ControlStreamError;
 use crate::refusal::{RefusalTracker, registration_severity};
-use crate::trust_bundles::PendingBundles;
-use causeway_model::ingress::IngressEntries;
+use crate::store::IncarnationError;
+use causeway_model::ReasonCode;
 use causeway_runtime::logs;
 use causeway_transport::{Connection, FrameError, FrameReader};
-use causeway_wire::CloseCode;
-use causeway_wire::control::{
-    ACCESS_POLICIES, EgressPolicies, ExportedTo, MAX_ADVICE, MESH_EDGES, ToSidecar, VipIs,
-};
+use causeway_wire::Message;
+use causeway_wire::control::{MAX_ADVICE, ToSidecar, VipIs};
 use causeway_wire::telemetry::{MAX_TEXT, SetLogFilter};
 use causeway_wire::view::{Offer, Refusal, ServiceView};
 use std::sync::Arc;
@@ -24,17 +22,7 @@ pub(super) struct SessionReader {
     shared: Arc<ClientState>,
     context: Arc<SessionContext>,
     refusals: RefusalTracker,
-    registered: bool,
-    /// Exports received before the registration was accepted.
-    early_exports: Option<ExportedTo>,
-    /// Trust bundles received but not yet applied.
-    pending_bundles: PendingBundles,
-    /// Access policies received on this session.
-    pending_policies: PendingPolicies,
-    /// The entries of an ingress, as received on this session.
-    ingress: IngressEntries,
-    /// The gateway's protocol version.
-    protocol: u16,
+    feed: ConfigurationFeed,
 }
 
 impl SessionReader {
@@ -42,75 +30,61 @@ impl SessionReader {
         reader: FrameReader,
         shared: Arc<ClientState>,
         context: Arc<SessionContext>,
-        protocol: u16,
+        feed: ConfigurationFeed,
     ) -> Self {
-        Self {
-            reader,
-            shared,
-            context,
-            refusals: RefusalTracker::default(),
-            registered: false,
-            early_exports: None,
-            pending_bundles: PendingBundles::default(),
-            pending_policies: PendingPolicies::default(),
-            ingress: IngressEntries::new(),
-            protocol,
-        }
+        Self { reader, shared, context, refusals: RefusalTracker::default(), feed }
     }
 
     /// Handles messages until the stream ends, and returns the cause.
     pub(super) async fn run(mut self, connection: &Connection) -> ControlStreamError {
         let mut is_heard = self.shared.overlay.any_alive();
+        let gateway = self.context.node;
         loop {
-            match self.reader.next::<ToSidecar>().await {
-                // Gateways that receive nothing consider every workload gone, and may still be able
-                // to say so. Such news waits until one of them answers probes again.
-                Ok(Some(
-                    message @ (ToSidecar::Service(_)
-                    | ToSidecar::AddressIs(_)
-                    | ToSidecar::InstancesGone(_)),
-                )) => {
-                    tokio::select! {
-                        biased;
-                        _ = is_heard.wait_for(|is_heard| *is_heard) => {}
-                        error = connection.closed() => return FrameError::Connection(error).into(),
-                    }
-                    self.apply_update(message);
-                }
-                Ok(Some(ToSidecar::Ingress(update))) => {
-                    if !self.shared.ingress.update(&mut self.ingress, update, Instant::now()) {
-                        return ControlStreamError::Protocol("too many entries for an ingress");
-                    }
-                }
-                Ok(Some(message)) => self.handle_message(message).await,
+            let message = match self.reader.next::<ToSidecar>().await {
+                Ok(Some(message)) => message,
                 Ok(None) => return ControlStreamError::Protocol("the gateway closed the stream"),
                 Err(error) => return error.into(),
+            };
+            // Gateways that receive nothing consider every workload gone, and may still be able to
+            // say so. Such news waits until one of them answers probes again.
+            if matches!(
+                message,
+                ToSidecar::Service(_) | ToSidecar::AddressIs(_) | ToSidecar::InstancesGone(_)
+            ) {
+                tokio::select! {
+                    biased;
+                    _ = is_heard.wait_for(|is_heard| *is_heard) => {}
+                    error = connection.closed() => return FrameError::Connection(error).into(),
+                }
+            }
+            if self.feed.is_replaced() {
+                return IncarnationError::Replaced(gateway).into();
+            }
+            let kind = message.kind();
+            match self.handle_message(message).await {
+                Ok(()) => {}
+                // later messages would build on the dropped one
+                Err(InvalidMessage::IngressTooLarge) => {
+                    return ControlStreamError::Protocol("too many entries for an ingress");
+                }
+                Err(error) => {
+                    self.shared.metrics.refused_messages.inc();
+                    tracing::debug!(%gateway, kind, %error, "dropped an invalid message");
+                }
             }
         }
     }
 
-    async fn handle_message(&mut self, message: ToSidecar) {
+    async fn handle_message(&mut self, message: ToSidecar) -> Result<(), InvalidMessage> {
         match message {
             ToSidecar::Registered(received) => {
-                let expected = self
-                    .context
-                    .pending()
-                    .registration
-                    .is_some_and(|(request, _)| request == received.request);
-                if expected {
+                let latest = self.context.pending().registration;
+                if latest.is_some_and(|(request, _)| request == received.request) {
                     self.refusals = RefusalTracker::default();
                     self.context.registered.send_replace(Some(Ok(())));
                     self.context.emit(SessionEvent::Registered).await;
-                    self.registered = true;
-                    if self.protocol < MESH_EDGES {
-                        self.shared.update_egress(EgressPolicies::default());
-                    }
-                    if self.protocol < ACCESS_POLICIES {
-                        self.shared.assume_no_policies();
-                    }
-                    if let Some(received) = self.early_exports.take() {
-                        self.apply_update(received.into());
-                    }
+                    tracing::debug!("the gateway accepted the registration");
+                    self.feed.handle(received.into(), Instant::now())?;
                 }
             }
             ToSidecar::Issued(issued) => {
@@ -119,7 +93,7 @@ impl SessionReader {
                     let _ = reply.send(Ok(issued));
                 }
             }
-            ToSidecar::VipIs(received) => self.handle_vip(received),
+            ToSidecar::VipIs(received) => self.handle_vip(received)?,
             ToSidecar::EndpointIs(received) => {
                 if let Some(reply) = self.context.pending().endpoints.remove(&received.request) {
                     let _ = reply.send(Ok(received.endpoint));
@@ -127,148 +101,102 @@ impl SessionReader {
             }
             ToSidecar::Refused(refusal) => self.handle_refusal(refusal).await,
             ToSidecar::Draining(_) => self.context.emit(SessionEvent::Draining).await,
-            ToSidecar::Bundle(received) => {
-                if !self.pending_bundles.insert(received.bundle) {
-                    self.shared.count_invalid_message();
-                }
-            }
-            ToSidecar::Bundles(received) => {
-                if !self.shared.update_bundles(&received, &mut self.pending_bundles) {
-                    self.shared.count_invalid_message();
-                    tracing::debug!(
-                        gateway = %self.context.node,
-                        "dropped an invalid trust bundle update"
-                    );
-                }
-            }
-            ToSidecar::ServiceAccess(received) => {
-                if !self.pending_policies.insert(received) {
-                    self.shared.count_invalid_message();
-                }
-            }
-            ToSidecar::BackendAccess(received) => self.shared.ingress.update_policies(received),
-            ToSidecar::Egress(received) => self.shared.update_egress(received),
-            ToSidecar::AccessKnown(received) => {
-                self.shared.update_access(self.pending_policies.commit(&received))
-            }
             ToSidecar::Advice(received) if received.message.len() > MAX_ADVICE => {
-                self.shared.count_invalid_message()
+                return Err(InvalidMessage::Count("bytes of advice"));
             }
             ToSidecar::Advice(received) => {
-                if self.shared.logged_advice.is_new(&received.message) {
+                if self.shared.reports.advice.is_new(&received.message) {
                     tracing::warn!(
-                        gateway = %self.context.node, reason = received.reason,
+                        gateway = %self.context.node, reason = received.reason.as_str(),
                         "{}", received.message
                     );
                 }
             }
-            // the gateway does not know the served services yet
-            ToSidecar::ExportedTo(received) if !self.registered => {
-                self.early_exports = Some(received)
-            }
-            other => self.apply_update(other),
+            other => self.apply_update(other)?,
         }
+        Ok(())
     }
 
     /// Applies an update of the cached state.
-    fn apply_update(&self, message: ToSidecar) {
+    fn apply_update(&mut self, message: ToSidecar) -> Result<(), InvalidMessage> {
         let shared = &self.shared;
-        let node = self.context.node;
-        let valid = match message {
-            ToSidecar::Service(_) if !shared.addresses.applies_egress_rules(node) => true,
-            ToSidecar::Service(view) => self.update_service(view),
-            ToSidecar::ServiceRoutes(received) => shared.update_routes(node, received),
-            ToSidecar::Gateways(received) => shared.update_gateways(received.gateways),
-            ToSidecar::Keys(received) => shared.update_keys(received.cid_keys, received.probe_key),
-            ToSidecar::ExportedTo(received) => {
-                shared.update_exports(received.revision, received.services);
-                true
-            }
+        match message {
+            ToSidecar::Service(view) => self.update_service(view)?,
             ToSidecar::InstancesGone(received) => {
                 let gone = shared.watches.mark_gone(&received.instances);
                 shared.metrics.instances_gone.inc_by(gone as u64);
-                true
-            }
-            ToSidecar::Assigned(received) if shared.instance.is_some() => {
-                if shared.assignment.update(node, received) {
-                    shared.dirty.notify_one();
-                }
-                true
             }
             ToSidecar::Summary(received) => {
-                shared.dirty.notify_one();
-                shared.addresses.update_summary(node, received)
+                shared.storage.save_later();
+                if !shared.addresses.update_summary(self.context.node, received) {
+                    return Err(InvalidMessage::Summary);
+                }
             }
-            ToSidecar::AddressIs(received) => {
-                shared.addresses.update_answer(node, received);
-                true
-            }
-            ToSidecar::Placement(received) => {
-                shared.addresses.update_placement(node, received);
-                shared.dirty.notify_one();
-                describe_workload(shared);
-                true
-            }
-            ToSidecar::Balancing(received) => {
-                shared.addresses.update_balancing(received);
-                true
-            }
+            ToSidecar::Balancing(received) => shared.addresses.update_balancing(received),
             ToSidecar::Taps(received) => {
-                shared.traffic.lease_taps(received, Instant::now());
-                true
+                shared.reports.traffic.lease_taps(received, Instant::now());
             }
-            ToSidecar::SetLogFilter(received) => self.set_log_filter(&received),
+            ToSidecar::SetLogFilter(received) => self.set_log_filter(&received)?,
             ToSidecar::LinkRtt(received) => {
                 let rtt = Duration::from_micros(received.rtt_us.into());
                 shared.overlay.suggest_rtt(received.cluster, rtt);
-                true
             }
             ToSidecar::RenewNow(received) => {
                 let within = Duration::from_millis(received.within_ms.into());
-                shared.svid_status.schedule_renewal(received.root, within);
-                true
+                shared.identity.status.schedule_renewal(received.root, within);
             }
-            _ => false,
-        };
-        if !valid {
-            shared.count_invalid_message();
-            tracing::debug!(gateway = %node, "dropped an invalid message");
+            other => self.feed.handle(other, Instant::now())?,
         }
+        Ok(())
     }
 
-    /// Changes the log filter for a while. Returns whether the message was valid.
-    fn set_log_filter(&self, SetLogFilter { filter, seconds }: &SetLogFilter) -> bool {
+    /// Changes the log filter for a while.
+    fn set_log_filter(
+        &self,
+        SetLogFilter { filter, seconds }: &SetLogFilter,
+    ) -> Result<(), InvalidMessage> {
         if filter.len() > MAX_TEXT {
-            return false;
+            return Err(InvalidMessage::Count("bytes in the log filter"));
         }
         if let Err(error) = logs::override_filter(filter, Duration::from_secs((*seconds).into())) {
             tracing::warn!(gateway = %self.context.node, %error, "cannot change the log filter");
         }
-        true
+        Ok(())
     }
 
-    /// Passes a service to its subscribers. Returns whether it was valid.
-    fn update_service(&self, view: ServiceView) -> bool {
+    /// Passes a service to its subscribers.
+    fn update_service(&self, view: ServiceView) -> Result<(), InvalidMessage> {
+        let service = view.name.clone();
+        if !self.shared.config.applies_egress_rules(self.context.node) {
+            tracing::debug!(%service, "ignored a service: the gateway has no egress rules yet");
+            return Ok(());
+        }
         for Offer { cluster, .. } in &view.offers {
             self.shared.cluster_names.insert(&cluster.trust_domain, &cluster.name);
         }
-        let outcome = self.shared.services.publish(self.context.node, view, Instant::now());
-        if outcome == PublishOutcome::Changed {
-            self.shared.services_changed();
+        let offers = view.offers.len();
+        match self.shared.services.publish(self.context.node, view, Instant::now()) {
+            PublishOutcome::Changed => {
+                tracing::debug!(%service, offers, "a service changed");
+                self.shared.services_changed();
+                Ok(())
+            }
+            PublishOutcome::Ignored => Ok(()),
+            PublishOutcome::Refused => Err(InvalidMessage::Count("offers or endpoints")),
         }
-        outcome != PublishOutcome::Refused
     }
 
-    fn handle_vip(&self, received: VipIs) {
+    fn handle_vip(&self, received: VipIs) -> Result<(), InvalidMessage> {
         let VipIs { request, name, vip } = received;
         let waiting = self.context.pending().vips.remove(&request);
         match waiting {
             Some((query, reply)) if query.matches(&(name.clone(), vip)) => {
                 // another gateway may have responded first
                 let _ = reply.send(Ok((name, vip)));
+                Ok(())
             }
             // dropping the sender notifies the requester
-            _ => self.shared.count_invalid_message(),
+            _ => Err(InvalidMessage::Unexpected),
         }
     }
 
@@ -287,8 +215,8 @@ impl SessionReader {
             (pending.registration.filter(|(request, _)| *request == refusal.request), renewing)
         };
         if let Some(reply) = renewing {
-            if refusal.reason == CloseCode::Revoked.reason() {
-                self.shared.on_svid_revoked(&self.context.svid, refusal.message.clone());
+            if refusal.reason == ReasonCode::Revoked {
+                self.shared.identity.on_revoked(&self.context.svid, refusal.message.clone());
             }
             let _ = reply.send(Err(refusal));
         } else if let Some((_, requested)) = registering {
@@ -301,7 +229,7 @@ impl SessionReader {
             self.context.emit(SessionEvent::Refused { refusal, fatal }).await;
         } else {
             let gateway = self.context.node;
-            let reason = refusal.reason;
+            let reason = refusal.reason.as_str();
             let message = refusal.message;
             tracing::warn!(%gateway, reason, message, "a gateway refused a request");
         }

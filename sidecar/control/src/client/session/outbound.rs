@@ -3,12 +3,11 @@
 use super::super::addresses::PlacementStatus;
 use super::super::registration::{LocalRegistration, RegistrationUpdate};
 use super::super::report_queues::QUEUED_REPORTS;
-use super::super::session_request::ENDPOINT_UNKNOWN;
 use super::super::subscriptions::SubscriptionCursor;
 use super::{ClientState, SessionContext, SessionRequest};
 use crate::control_stream::ControlStreamError;
 use crate::refusal::{RefusalSeverity, registration_severity};
-use causeway_model::Locality;
+use causeway_model::{Locality, ReasonCode};
 use causeway_transport::{FrameError, FrameWriter};
 use causeway_wire::Message;
 use causeway_wire::control::{
@@ -96,7 +95,7 @@ impl SessionWriter {
         requests: mpsc::Receiver<SessionRequest>,
         protocol: u16,
     ) -> Self {
-        let registration = shared.registration.subscribe();
+        let registration = shared.workload.registration.subscribe();
         let last_sent = registration.borrow().clone();
         let now = Instant::now();
         let mut dry_runs = interval(DRY_RUN_REPORT_INTERVAL);
@@ -112,10 +111,10 @@ impl SessionWriter {
             instances: shared.watches.version(),
             addresses: shared.addresses.queries_changed(),
             sent_queries: (protocol >= ADDRESSES).then(BTreeSet::new),
-            trust: shared.svid_status.report(),
-            exposed: shared.exposed.subscribe(),
+            trust: shared.identity.status.report(),
+            exposed: shared.workload.exposed.subscribe(),
             register_result: context.registered.subscribe(),
-            sent_locality: shared.locality(),
+            sent_locality: shared.workload.locality(),
             placement: shared.addresses.placement(),
             register_at: None,
             refusals: 0,
@@ -139,7 +138,7 @@ impl SessionWriter {
     }
 
     async fn send_updates(&mut self) -> Result<std::convert::Infallible, FrameError> {
-        if let Some(instance) = self.shared.instance.clone()
+        if let Some(instance) = self.shared.workload.instance.clone()
             && self.supports_assignments
         {
             self.send(RunsAs { instance }).await?;
@@ -165,9 +164,11 @@ impl SessionWriter {
                     tokio::time::sleep_until(self.last_instances + MIN_UPDATE_INTERVAL).await;
                     self.watch().await?;
                 }
-                _ = self.placement.changed() => if self.shared.locality() != self.sent_locality {
-                    self.register().await?;
-                },
+                _ = self.placement.changed() => {
+                    if self.shared.workload.locality() != self.sent_locality {
+                        self.register().await?;
+                    }
+                }
                 _ = self.addresses.changed() => self.watch_addresses().await?,
                 _ = self.trust.changed() => self.report_trust().await?,
                 _ = self.exposed.changed() => self.report_exposed().await?,
@@ -204,7 +205,7 @@ impl SessionWriter {
 
     async fn register(&mut self) -> Result<(), FrameError> {
         self.register_at = None;
-        self.sent_locality = self.shared.locality();
+        self.sent_locality = self.shared.workload.locality();
         self.last_sent = self.registration.borrow_and_update().clone();
         let request = {
             let mut pending = self.context.pending();
@@ -212,7 +213,7 @@ impl SessionWriter {
             pending.registration = Some((request, std::time::Instant::now()));
             request
         };
-        self.send(self.shared.register_message(request, &self.last_sent)).await
+        self.send(self.shared.workload.register_message(request, &self.last_sent)).await
     }
 
     async fn sync_registration(&mut self) -> Result<(), FrameError> {
@@ -246,7 +247,7 @@ impl SessionWriter {
     /// Offers this session for traffic reports, now that the gateway knows the workload.
     fn accept_reports(&mut self) {
         if let Some(queue) = self.report_queue.take() {
-            self.shared.report_queues.add(self.context.node, queue);
+            self.shared.reports.queues.add(self.context.node, queue);
         }
     }
 
@@ -287,10 +288,10 @@ impl SessionWriter {
     /// Sends the unreported dry-run denials. A report in flight is lost if the connection breaks,
     /// because resending could count it twice.
     async fn report_dry_runs(&mut self) -> Result<(), FrameError> {
-        let Some(report) = self.shared.dry_runs.take() else { return Ok(()) };
+        let Some(report) = self.shared.reports.dry_runs.take() else { return Ok(()) };
         let result = self.send(report.clone()).await;
         if result.is_err() {
-            self.shared.dry_runs.put_back(report);
+            self.shared.reports.dry_runs.put_back(report);
         }
         result
     }
@@ -310,7 +311,7 @@ impl SessionWriter {
             // an older gateway would ignore the request
             SessionRequest::Endpoint { reply, .. } if !self.supports_assignments => {
                 let message = "this gateway's release does not support endpoint lookup by address";
-                let reason = ENDPOINT_UNKNOWN.to_owned();
+                let reason = ReasonCode::EndpointUnknown.into();
                 let message = message.to_owned();
                 let _ = reply.send(Err(Refusal { request: 0, reason, message }));
                 Ok(())

@@ -1,0 +1,90 @@
+//! The configuration store: everything that gateways send with a revision. Pure.
+//!
+//! Every value is a [`Versioned`], which applies the only acceptance rule,
+//! [`Version::may_replace`]. [`Incarnations`] decides which incarnation is the current one.
+
+mod incarnations;
+mod platform_value;
+mod service_table;
+mod versioned;
+
+pub(crate) use incarnations::{GatewayOrigin, IncarnationError, Incarnations, Succession};
+pub(crate) use platform_value::{PLATFORM_GRACE, PlatformValue};
+pub(crate) use service_table::ServiceTable;
+pub(crate) use versioned::{Accepted, Decision, Delivery, Versioned};
+
+use crate::routes::CachedRoute;
+use causeway_model::ingress::IngressEntries;
+use causeway_model::{Defaults, GatewayFacts, Incarnation, NodeId, Revision, TrustDomain, Version};
+use causeway_wire::addresses::Placement;
+use causeway_wire::control::{Assigned, EgressPolicies, Keys, ServiceAccess};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// A gateway, and the incarnation that its revisions belong to.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Source {
+    pub(crate) gateway: NodeId,
+    pub(crate) incarnation: Incarnation,
+}
+
+/// The newest configuration from any gateway. A value's own `revision` field is always 0, so that
+/// equal content compares as equal.
+#[derive(Debug, Default)]
+pub(crate) struct ConfigStore {
+    pub(crate) incarnations: Incarnations,
+    /// The list has no revision, because it includes the addresses that currently respond.
+    pub(crate) gateways: Versioned<Arc<Vec<GatewayFacts>>>,
+    pub(crate) keys: Versioned<Option<Keys>>,
+    /// The bundles themselves are in the `BundleStore` that TLS uses.
+    pub(crate) trust: Versioned<()>,
+    pub(crate) defaults: Versioned<Defaults>,
+    pub(crate) egress: Versioned<Option<Arc<EgressPolicies>>>,
+    pub(crate) access: ServiceTable<Arc<ServiceAccess>>,
+    pub(crate) backend_access: ServiceTable<Arc<ServiceAccess>>,
+    pub(crate) exports: ServiceTable<BTreeSet<TrustDomain>>,
+    pub(crate) routes: ServiceTable<Arc<Vec<CachedRoute>>>,
+    pub(crate) assigned: PlatformValue<Arc<Assigned>>,
+    pub(crate) placement: PlatformValue<Placement>,
+    pub(crate) ingress: PlatformValue<Arc<IngressEntries>>,
+}
+
+impl ConfigStore {
+    /// Describes a value that `source` has sent with `revision`.
+    pub(crate) fn delivery(&self, source: Source, revision: Revision) -> Delivery {
+        Delivery {
+            gateway: source.gateway,
+            version: Version { incarnation: source.incarnation, revision },
+            current: self.incarnations.current(),
+        }
+    }
+
+    /// The revision of the trust bundles; 0 until the current incarnation has sent them.
+    pub(crate) fn trust_revision(&self) -> Revision {
+        self.trust.revision_in(self.incarnations.current()).unwrap_or_default()
+    }
+
+    /// Drops what a starting sidecar must not use in a new incarnation. It then refuses all calls
+    /// until it has that incarnation's policies.
+    pub(crate) fn discard_permissions(&mut self) {
+        self.access = ServiceTable::default();
+        self.backend_access = ServiceTable::default();
+        self.exports = ServiceTable::default();
+        self.routes = ServiceTable::default();
+        // unknown egress policies may allow everything, so restrictions stay
+        if self.egress.value().as_ref().is_some_and(|egress| egress.policies.is_empty()) {
+            self.egress = Versioned::default();
+        }
+    }
+}
+
+/// Orders keys, which have no revision. Every rotation or removal raises one of these epochs.
+pub(crate) fn revision_of_keys(keys: &Keys) -> Revision {
+    let epochs = keys.cid_keys.iter().map(|key| key.epoch.0);
+    let oldest = epochs.clone().min().unwrap_or_default();
+    let newest = epochs.max().unwrap_or_default();
+    Revision(oldest.saturating_add(newest).saturating_add(keys.probe_key.epoch.0))
+}
+
+#[cfg(test)]
+mod tests;
