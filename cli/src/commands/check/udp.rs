@@ -310,7 +310,7 @@ mod tests {
     fn handshake_results_map_to_check_states() {
         let addr = "10.0.0.1:7443".parse().unwrap();
         let states = |probe| {
-            evaluate(addr, probe).iter().map(|check| check.state.clone()).collect::<Vec<_>>()
+            evaluate(addr, probe).iter().map(|check| check.state.to_string()).collect::<Vec<_>>()
         };
         let reached = |datagram_size, left| {
             let certificate_expiry = Some(SystemTime::now() + Duration::from_secs(left));
