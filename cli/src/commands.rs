@@ -52,7 +52,7 @@ pub(crate) mod linux_only;
 #[cfg(target_os = "linux")]
 mod process_config;
 mod query;
-mod spec;
+mod token_syntax;
 mod traffic;
 
 #[cfg(not(target_os = "linux"))]

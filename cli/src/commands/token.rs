@@ -1,7 +1,7 @@
 //! `causeway token`: manages join tokens for workloads and gateways.
 
 use super::query::QueryArgs;
-use super::spec::{ServiceArg, TokenIdArg, merge};
+use super::token_syntax::{ServiceArg, TokenIdArg, merge};
 use super::usage_error;
 use super::whole_seconds;
 use crate::api::AdminClient;

@@ -2,7 +2,7 @@
 //!
 //! The tour continues after a failed step, so that one run shows all failures.
 
-mod fleet;
+mod federation_and_evacuation;
 
 use super::apps::DemoApp;
 use super::cluster::DemoCluster;

@@ -11,7 +11,7 @@ mod candidates;
 mod diversion;
 mod meter;
 mod quality;
-mod recent;
+mod recent_maximum;
 mod report;
 mod search;
 mod selector;

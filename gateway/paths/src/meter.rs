@@ -4,7 +4,7 @@
 //! the delay of this direction from that of the other.
 
 use crate::quality::PathQuality;
-use crate::recent::RecentMaximum;
+use crate::recent_maximum::RecentMaximum;
 use causeway_wire::probe::ArrivalReport;
 use std::cmp::Reverse;
 use std::collections::VecDeque;

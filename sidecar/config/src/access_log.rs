@@ -1,6 +1,6 @@
 //! The format and sampling of the access log.
 
-use crate::keywords::from_variant_name;
+use crate::variant_names::from_variant_name;
 use causeway_runtime::config::PodUse::Annotation;
 use causeway_runtime::config::setting::{optional, value};
 use causeway_runtime::settings;

@@ -1,6 +1,6 @@
 //! Traffic capture and DNS settings.
 
-use crate::keywords::from_variant_name;
+use crate::variant_names::from_variant_name;
 use causeway_dns::{DnsConfig, DnsUpstreams, Name};
 use causeway_model::VipRange;
 use causeway_model::capture::{CaptureMode, DNS_PORT, OUTBOUND_PORT};

@@ -1,7 +1,7 @@
 //! Health check configuration: the `[[health]]` tables and the shorthand flag.
 
-use crate::keywords::from_variant_name;
 use crate::spec::ServeSpec;
+use crate::variant_names::from_variant_name;
 use causeway_model::{Health, ParseError, Protocol, ServiceName};
 use causeway_runtime::config::setting::{duration, optional, secs, value};
 use causeway_runtime::{ConfigDuration, ConfigSection, Settings, serialize_as_text, settings};

@@ -1,7 +1,7 @@
 //! The `[inbound]` table: how traffic reaches the application.
 
-use crate::keywords::from_variant_name;
 use crate::probe::ProbeSpec;
+use crate::variant_names::from_variant_name;
 use causeway_runtime::config::PodUse::Reserved;
 use causeway_runtime::config::setting::{list, value};
 use causeway_runtime::settings;

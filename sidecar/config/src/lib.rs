@@ -12,13 +12,13 @@ mod health;
 mod inbound;
 mod ingress;
 mod join;
-mod keywords;
 mod limits;
 mod loading;
 mod probe;
 mod sidecar;
 mod spec;
 mod validation;
+mod variant_names;
 mod workers;
 
 pub use access_log::{AccessLogConfig, AccessLogFormat, AccessLogRules, AccessLogRulesError};

@@ -1,6 +1,6 @@
 //! The database file's name, permissions and creation.
 
-use super::overlay::CopyOnWriteFile;
+use super::copy_on_write::CopyOnWriteFile;
 use super::{DatabaseError, LOG, STATE, check, put, to_store_error};
 use crate::StoreError;
 use crate::member::{DatabaseOwner, DiskId};
