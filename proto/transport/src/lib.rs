@@ -58,7 +58,7 @@ pub use settings::{
     CONTROL_UNI_STREAMS, CONTROL_WINDOW, EARLY_STREAMS, HELLO_WINDOW, STANDARD_DATAGRAM,
     TransportSettings,
 };
-pub use stream::{DataRecvStream, DataSendStream};
+pub use stream::{DataRecvStream, DataSendStream, memory_stream};
 
 pub use quinn::{
     AcceptBi, Chunk, ClosedStream, Connecting, Connection, ConnectionError, ConnectionStats,

@@ -1,36 +1,55 @@
-//! The halves of a stream between sidecars. Their data may be `compressed`, and then `striped`.
+//! The halves of a data stream: over QUIC between sidecars, or in memory within one.
 
 mod compressed;
+mod memory;
+mod quic;
 mod striped;
 
 use crate::compression::CompressionCounters;
 use crate::flow_control::FlowControl;
 use crate::frames::FrameSource;
 use bytes::Bytes;
-use compressed::{CompressingWriter, DecompressingReader};
+use memory::{MemoryRecv, MemorySend};
+use quic::{QuicRecv, QuicSend};
 use quinn::{
     ClosedStream, ReadError, RecvStream, ResetError, SendStream, StoppedError, StreamId, VarInt,
     WriteError,
 };
 use quinn_proto::Written;
 use std::future::poll_fn;
-use std::pin::pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
-use striped::{StripedRecv, StripedSend};
+use std::task::{Context, Poll};
+use tokio_util::either::Either;
 
 /// The sending half. Its methods behave like those of quinn's `SendStream`.
 #[derive(Debug)]
-pub struct DataSendStream {
-    striped: StripedSend,
-    blocks: Option<Box<CompressingWriter>>,
+pub struct DataSendStream(SendHalf);
+
+#[derive(Debug)]
+enum SendHalf {
+    Quic(QuicSend),
+    Memory(MemorySend),
 }
 
 /// The receiving half. Its methods behave like those of quinn's `RecvStream`.
 #[derive(Debug)]
-pub struct DataRecvStream {
-    striped: StripedRecv,
-    blocks: Option<Box<DecompressingReader>>,
+pub struct DataRecvStream(RecvHalf);
+
+#[derive(Debug)]
+enum RecvHalf {
+    Quic(QuicRecv),
+    Memory(MemoryRecv),
+}
+
+/// Creates both ends of a stream within this process. Its ID is derived from `index`. It is never
+/// compressed.
+pub fn memory_stream(index: u64) -> [(DataSendStream, DataRecvStream); 2] {
+    let id = StreamId::new(quinn::Side::Client, quinn::Dir::Bi, index);
+    let (client_send, server_recv) = memory::pipe(id);
+    let (server_send, client_recv) = memory::pipe(id);
+    [(client_send, client_recv), (server_send, server_recv)].map(|(send, recv)| {
+        (DataSendStream(SendHalf::Memory(send)), DataRecvStream(RecvHalf::Memory(recv)))
+    })
 }
 
 impl FlowControl {
@@ -40,8 +59,8 @@ impl FlowControl {
         (send, recv): (SendStream, RecvStream),
     ) -> (DataSendStream, DataRecvStream) {
         (
-            DataSendStream { striped: StripedSend::new(send, self), blocks: None },
-            DataRecvStream { striped: StripedRecv::new(recv, self), blocks: None },
+            DataSendStream(SendHalf::Quic(QuicSend::new(send, self))),
+            DataRecvStream(RecvHalf::Quic(QuicRecv::new(recv, self))),
         )
     }
 }
@@ -49,20 +68,25 @@ impl FlowControl {
 impl DataSendStream {
     /// The ID of the stream.
     pub fn id(&self) -> StreamId {
-        self.striped.main.id()
+        match &self.0 {
+            SendHalf::Quic(quic) => quic.id(),
+            SendHalf::Memory(memory) => memory.id,
+        }
     }
 
     /// Compresses all further data. `prefix` is sent unchanged before it.
     pub fn compress(&mut self, prefix: Option<Bytes>, counters: CompressionCounters) {
-        self.blocks = Some(Box::new(CompressingWriter::new(prefix, counters)));
+        if let SendHalf::Quic(quic) = &mut self.0 {
+            quic.compress(prefix, counters);
+        }
     }
 
     /// Writes as much of `chunks` as flow control allows, and removes that from them. Cancel safe,
     /// but a compressed stream may have sent part of them, so the next write must start with them.
     pub async fn write_chunks(&mut self, chunks: &mut [Bytes]) -> Result<Written, WriteError> {
-        poll_fn(|cx| match &mut self.blocks {
-            Some(blocks) => blocks.poll_write(cx, &mut self.striped, chunks),
-            None => self.striped.poll_write(cx, chunks),
+        poll_fn(|cx| match &mut self.0 {
+            SendHalf::Quic(quic) => quic.poll_write(cx, chunks),
+            SendHalf::Memory(memory) => memory.poll_write(cx, chunks),
         })
         .await
     }
@@ -83,18 +107,18 @@ impl DataSendStream {
 
     /// Ends the stream after the data written so far.
     pub fn finish(&mut self) -> Result<(), ClosedStream> {
-        if let Some(long) = &mut self.striped.long {
-            long.finish();
+        match &mut self.0 {
+            SendHalf::Quic(quic) => quic.finish(),
+            SendHalf::Memory(memory) => memory.finish(),
         }
-        self.striped.main.finish()
     }
 
     /// Ends the stream at once, and discards unsent data.
     pub fn reset(&mut self, code: VarInt) -> Result<(), ClosedStream> {
-        if let Some(long) = &mut self.striped.long {
-            long.reset(code);
+        match &mut self.0 {
+            SendHalf::Quic(quic) => quic.reset(code),
+            SendHalf::Memory(memory) => memory.reset(code),
         }
-        self.striped.main.reset(code)
     }
 
     /// Resolves with the peer's code when it stops reading, or with `None` when it has received all
@@ -102,13 +126,9 @@ impl DataSendStream {
     pub fn stopped(
         &self,
     ) -> impl Future<Output = Result<Option<VarInt>, StoppedError>> + Send + use<> {
-        let main = self.striped.main.stopped();
-        let stripes = self.striped.long.as_ref().and_then(|long| long.stopped());
-        async move {
-            match (main.await, stripes) {
-                (Ok(None), Some(stripes)) => stripes.await,
-                (outcome, _) => outcome,
-            }
+        match &self.0 {
+            SendHalf::Quic(quic) => Either::Left(quic.stopped()),
+            SendHalf::Memory(memory) => Either::Right(Box::pin(memory.stopped())),
         }
     }
 }
@@ -126,30 +146,26 @@ impl FrameSource for DataRecvStream {
 impl DataRecvStream {
     /// Decompresses all further data.
     pub fn decompress(&mut self) {
-        self.blocks = Some(Box::default());
+        if let RecvHalf::Quic(quic) = &mut self.0 {
+            quic.decompress();
+        }
     }
 
     /// Reads the next chunks, and returns their number; `None` at the end. Cancel safe.
     pub async fn read_chunks(&mut self, chunks: &mut [Bytes]) -> Result<Option<usize>, ReadError> {
-        poll_fn(|cx| match &mut self.blocks {
-            Some(blocks) => blocks.poll_chunks(cx, &mut self.striped, chunks),
-            None => self.striped.poll_chunks(cx, chunks),
+        poll_fn(|cx| match &mut self.0 {
+            RecvHalf::Quic(quic) => quic.poll_chunks(cx, chunks),
+            RecvHalf::Memory(memory) => memory.poll_chunks(cx, chunks),
         })
         .await
     }
 
     /// Reads the next chunk of at most `most` bytes; `None` at the end. Cancel safe.
     pub async fn read_chunk(&mut self, most: usize) -> Result<Option<Bytes>, ReadError> {
-        if let Some(blocks) = &mut self.blocks {
-            return poll_fn(|cx| blocks.poll_chunk(cx, &mut self.striped, most)).await;
+        match &mut self.0 {
+            RecvHalf::Quic(quic) => quic.read_chunk(most).await,
+            RecvHalf::Memory(memory) => poll_fn(|cx| memory.poll_chunk(cx, most)).await,
         }
-        let mut chunk = None;
-        let mut read = |stream: &mut RecvStream, cx: &mut Context<'_>| {
-            chunk = ready!(pin!(stream.read_chunk(most, true)).poll(cx))?.map(|chunk| chunk.bytes);
-            Poll::Ready(Ok(chunk.as_ref().map(Bytes::len)))
-        };
-        let bytes = poll_fn(|cx| self.striped.poll_with(cx, &mut read)).await?;
-        Ok(bytes.and(chunk))
     }
 
     /// Copies data into `buffer`, which must not be empty. Returns the number of bytes; 0 at the
@@ -159,33 +175,25 @@ impl DataRecvStream {
         cx: &mut Context<'_>,
         buffer: &mut [u8],
     ) -> Poll<Result<usize, ReadError>> {
-        if let Some(blocks) = &mut self.blocks {
-            return blocks.poll_read(cx, &mut self.striped, buffer);
+        match &mut self.0 {
+            RecvHalf::Quic(quic) => quic.poll_read(cx, buffer),
+            RecvHalf::Memory(memory) => memory.poll_read(cx, buffer),
         }
-        let mut read = |stream: &mut RecvStream, cx: &mut Context<'_>| {
-            stream.poll_read(cx, buffer).map_ok(|count| (count > 0).then_some(count))
-        };
-        self.striped.poll_with(cx, &mut read).map_ok(Option::unwrap_or_default)
     }
 
     /// Discards unread data and asks the peer to stop sending.
     pub fn stop(&mut self, code: VarInt) -> Result<(), ClosedStream> {
-        let had_stripes = self.striped.long.as_mut().is_some_and(|long| long.stop(code));
-        self.striped
-            .main
-            .stop(code)
-            .or_else(|closed| if had_stripes { Ok(()) } else { Err(closed) })
+        match &mut self.0 {
+            RecvHalf::Quic(quic) => quic.stop(code),
+            RecvHalf::Memory(memory) => memory.stop(code),
+        }
     }
 
     /// Resolves with the peer's code when it resets the stream. Cancel safe.
     pub async fn received_reset(&mut self) -> Result<Option<VarInt>, ResetError> {
-        let reset = self.striped.main.received_reset().await;
-        match (&reset, &mut self.blocks) {
-            (Err(ResetError::ConnectionLost(_)), Some(blocks)) => {
-                let is_whole = poll_fn(|cx| blocks.poll_rest(cx, &mut self.striped)).await;
-                if is_whole { Ok(None) } else { reset }
-            }
-            _ => reset,
+        match &mut self.0 {
+            RecvHalf::Quic(quic) => quic.received_reset().await,
+            RecvHalf::Memory(memory) => Ok(poll_fn(|cx| memory.poll_reset(cx)).await),
         }
     }
 }
