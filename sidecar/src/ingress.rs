@@ -10,7 +10,7 @@ mod client;
 mod forwarded;
 mod hosts;
 mod limits;
-mod preamble;
+mod proxy_protocol;
 mod socket;
 mod upload_timeout;
 
@@ -20,5 +20,5 @@ pub(crate) use certificates::CertificateFiles;
 pub(crate) use client::{IngressClient, IngressPort, IngressRequest};
 pub(crate) use hosts::{AssignedRoutes, HostTable, HostTarget};
 pub(crate) use limits::{ClientPermit, IngressLimits};
-pub(crate) use preamble::{has_http2_preface, peek_server_name, read_proxy_header};
+pub(crate) use proxy_protocol::read_proxy_header;
 pub(crate) use socket::ClientSocket;

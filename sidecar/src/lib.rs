@@ -14,6 +14,7 @@ mod caller_exit;
 mod descriptors;
 mod egress;
 mod external_auth;
+mod first_bytes;
 mod health;
 mod host_ports;
 mod inbound;
