@@ -5,15 +5,12 @@ mod grpc;
 use crate::local_response::LocalResponse;
 use bytes::Bytes;
 use causeway_http::REASON;
-use causeway_model::SpiffeId;
 use causeway_model::route::{AuthProtocol, EditableHeader, ExternalAuth, HeaderKey, HttpAuth};
+use causeway_model::{ReasonCode, SpiffeId};
 use http::header::{AUTHORIZATION, CONTENT_LENGTH, HOST};
 use http::uri::{Authority, PathAndQuery};
 use http::{HeaderMap, HeaderName, Request, Response, StatusCode, request};
 use std::fmt::Display;
-
-/// The reason of a response that an authorization server has written.
-pub(crate) const AUTH_DENIED: &str = "auth-denied";
 
 /// The request in question.
 pub(crate) struct AuthSubject<'a> {
@@ -73,6 +70,8 @@ impl AuthHeaderEdits {
         response: Response<Bytes>,
     ) -> Result<Self, LocalResponse> {
         let (http::response::Parts { status, headers, .. }, body) = response.into_parts();
+        let service = &spec.backend_ref.name;
+        tracing::debug!(%service, status = status.as_u16(), "the authorization server responded");
         if let Some(reason) = headers.get(REASON) {
             return Err(unavailable(spec, &String::from_utf8_lossy(reason.as_bytes())));
         }
@@ -106,6 +105,7 @@ impl AuthHeaderEdits {
     }
 
     pub(crate) fn apply(self, headers: &mut HeaderMap) {
+        tracing::debug!(names = ?self.remove, "replacing the authorization server's headers");
         // applications may read `_` as `-`
         let canonical = |name: &str| name.to_ascii_lowercase().replace('_', "-");
         let removed: Vec<_> = self.remove.iter().map(|name| canonical(name)).collect();
@@ -142,12 +142,12 @@ fn denied(
         status: Some(status).filter(|status| status.as_u16() >= 300),
         headers: headers.map(|(name, value)| (name.clone(), value.clone())).collect(),
         body: Some(body),
-        ..LocalResponse::new(AUTH_DENIED, &text)
+        ..LocalResponse::new(ReasonCode::AuthDenied, &text)
     }
 }
 
 /// The response if the server has made no decision.
 pub(crate) fn unavailable(spec: &ExternalAuth, cause: &dyn Display) -> LocalResponse {
     let text = format!("the authorization server {} failed: {cause}", spec.backend_ref.name);
-    LocalResponse::new("auth-unavailable", &text)
+    LocalResponse::new(ReasonCode::AuthUnavailable, &text)
 }

@@ -1,4 +1,4 @@
-//! The inbound proxy: serves the streams of peer sidecars.
+//! The inbound proxy: serves the streams of peer sidecars, and of the ingress in this process.
 //!
 //! The steps of a connection are called from this file, in this order:
 //!
@@ -10,11 +10,13 @@
 //! | connect to the application | `serve_connection` | `application`        |
 //! | relay                      | `serve_connection` | `crate::relay`       |
 //!
-//! HTTP requests continue in `http` after the header, UDP flows in `udp`. A refused peer gets a
-//! code; the details go to the log. Callers without a sidecar are served by `plaintext`.
+//! After the header, UDP flows continue in `udp`, and HTTP requests in `stream_request`. Callers
+//! without a sidecar arrive in `plaintext`. The requests of all callers share the pipeline in
+//! `http`. A refused peer gets a code; the details go to the log.
 
 mod application;
 mod authorization;
+mod call;
 mod dry_run;
 mod end_user;
 mod http;
@@ -23,7 +25,10 @@ mod peers;
 mod plaintext;
 mod platform_callers;
 mod refusal;
+mod request;
+mod stream_request;
 mod udp;
+mod unmeshed_caller;
 
 pub(crate) use application::AppConnector;
 pub(crate) use end_user::EndUserVerifier;
@@ -32,22 +37,25 @@ pub(crate) use plaintext::PlaintextProxy;
 pub(crate) use platform_callers::PlatformCallers;
 
 use crate::access_log::{AccessLogEntry, DryRunDenial};
-use crate::config::{InboundConfig, SidecarLimits, SourceAddressMode};
+use crate::config::{InboundConfig, SidecarLimits};
 use crate::descriptors::DescriptorBudget;
 use crate::metrics::{SidecarMetrics, TrafficDirection};
 use crate::outbound::ExternalAuthorizer;
-use crate::peer::{MeshMembership, PeerConnection, SpareWindows};
+use crate::peer::{
+    LocalIngress, MeshMembership, PeerConnection, SpareWindows, StreamLease, StreamPeer,
+};
 use crate::quic_stream::{RelayEnd, RelayStream, StreamHalves};
 use crate::relay::{RelayContext, RelayPrelude, relay, reset_tcp};
 use crate::routing::ClientRateLimits;
 use crate::udp::FlowLimits;
 use crate::wake_filter::poll_when_woken;
 use application::AppPoolKey;
-use authorization::{PortPolicies, authorize_connection, wait_revoked};
-use causeway_model::{PortKey, Protocol, ServiceName, ServicePort};
+use authorization::{CallPolicies, authorize_opaque, wait_revoked};
+use call::{InboundCall, port_of};
+use causeway_model::{Defaults, Protocol, ReasonCode, ServiceName};
 use causeway_policy::InboundPolicy;
 use causeway_runtime::workers::spawn_in_place;
-use causeway_runtime::{Drain, Tasks, Workers};
+use causeway_runtime::{Drain, InSpan, Tasks, Workers};
 use causeway_transport::{
     DataRecvStream, DataSendStream, FrameError, TransportSettings, VarInt, read_frame,
 };
@@ -56,14 +64,13 @@ use causeway_wire::data::{
 };
 use causeway_wire::{CloseCode, Message};
 use dry_run::record_dry_run_on_data;
-use http::serve_request;
 use refusal::{
     HEADER_TIMEOUT, StreamRefusal, record_unsent_reply, refuse_stream, refuse_without_header,
 };
-use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use stream_request::serve_stream_request;
 use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::timeout;
@@ -76,6 +83,8 @@ const STREAMS_PER_YIELD: usize = 8;
 pub(crate) struct InboundProxy {
     pub(crate) membership: Arc<MeshMembership>,
     pub(crate) policy: watch::Receiver<Arc<InboundPolicy>>,
+    /// The cluster's choice of default behavior.
+    pub(crate) defaults: watch::Receiver<Defaults>,
     /// Verifies end-user tokens.
     pub(crate) end_users: EndUserVerifier,
     /// Asks the authorization servers of access policies.
@@ -112,21 +121,25 @@ pub(crate) struct InboundProxy {
 }
 
 impl InboundProxy {
-    /// The addresses that the application sees for `peer`; empty for the default source.
-    fn source_ips<'a>(&self, peer: &'a PeerConnection) -> &'a [IpAddr] {
-        match self.config.source_address {
-            SourceAddressMode::Loopback => &[],
-            SourceAddressMode::Client => peer.source_ips(),
-        }
+    /// Unlike a borrow, the result does not block policy updates.
+    fn current_policy(&self) -> Arc<InboundPolicy> {
+        Arc::clone(&self.policy.borrow())
     }
 
-    /// The network policies for `peer`. Those for an ingress's backends apply when it connects.
-    fn callers_for(&self, peer: &PeerConnection) -> Option<&PlatformCallers> {
-        let callers = self.callers.as_ref()?;
-        if self.policy.borrow().is_own_call(&peer.caller) {
-            return None;
-        }
-        Some(callers)
+    /// The way by which an ingress in this process opens streams to this proxy.
+    pub(crate) fn local_ingress(self: &Arc<Self>) -> LocalIngress {
+        // weak, because this proxy holds the outbound one for its authorization servers
+        let this = Arc::downgrade(self);
+        LocalIngress::new(&self.membership, move |ingress, halves| {
+            if let Some(this) = this.upgrade() {
+                this.spawn_stream(StreamLease::in_process(ingress), halves);
+            }
+        })
+    }
+
+    fn spawn_stream(self: Arc<Self>, lease: StreamLease, halves: StreamHalves) {
+        self.workers.count_stream();
+        spawn_in_place(async move { serve_stream(&self, lease.peer(), halves).await });
     }
 
     /// Serves each stream of `peer` in a task of its own, until the connection closes.
@@ -152,13 +165,7 @@ impl InboundProxy {
                 allowed = allowed.saturating_mul(2).min(self.limits.max_streams_per_peer);
                 peer.connection.set_max_concurrent_bi_streams(VarInt::from_u32(allowed));
             }
-            let this = Arc::clone(self);
-            let peer = Arc::clone(peer);
-            self.workers.count_stream();
-            spawn_in_place(async move {
-                let _lease = lease;
-                serve_stream(&this, &peer, halves).await;
-            });
+            Arc::clone(self).spawn_stream(lease, halves);
         }
     }
 }
@@ -167,13 +174,13 @@ impl InboundProxy {
 /// flow.
 pub(crate) async fn serve_stream(
     inbound: &InboundProxy,
-    peer: &Arc<PeerConnection>,
+    peer: &StreamPeer,
     (mut send, mut recv): StreamHalves,
 ) {
     let first =
         timeout(HEADER_TIMEOUT, read_first_message(inbound, peer, &mut send, &mut recv)).await;
     match &first {
-        Ok(Ok(DataMessage::HalfClosed(half))) => return peer.half_closed.insert(half.stream),
+        Ok(Ok(DataMessage::HalfClosed(half))) => return peer.half_closed().insert(half.stream),
         Ok(Ok(DataMessage::Unpin(pin))) => {
             let server = || inbound.app.pick_server(&pin.service, pin.port, Some(pin.id));
             let Some(addr) = inbound.app.addr(&pin.service, pin.port).or_else(server) else {
@@ -188,10 +195,10 @@ pub(crate) async fn serve_stream(
         &inbound.metrics,
         inbound.drain.guard(),
     );
-    access.src = Some(peer.identity.clone());
-    access.src_instance = Some((peer.cluster, peer.instance));
-    access.peer_locality = peer.locality.get().cloned();
-    access.peer_description = peer.description.get().cloned();
+    access.src = Some(peer.identity().clone());
+    access.src_instance = Some((peer.cluster(), peer.instance()));
+    access.peer_locality = peer.locality();
+    access.peer_description = peer.description();
     access.dst_identity = Some(inbound.membership.svid.current().id().clone());
     let Ok(Ok(DataMessage::Header(header))) = &first else {
         return refuse_without_header(RelayStream::new((send, recv)), first, peer, &mut access);
@@ -200,38 +207,58 @@ pub(crate) async fn serve_stream(
     access.is_served = inbound.policy.borrow().serves(&header.service);
     access.protocol = header.protocol;
     access.trace.read_stream_header(header);
-    if inbound.redundancy.contains(&header.service) {
-        peer.readers.flow_control().request_redundancy();
-    }
-    let port = ServicePort { port: header.port, protocol: header.protocol }.key();
-    PortPolicies::for_peer(inbound, peer, &header.service, port).wait_until_known().await;
-    if let Some(callers) = inbound.callers_for(peer) {
-        let port = inbound.policy.borrow().application_port(&header.service, port);
-        callers.prepare(peer, port, &access).await;
-    }
+    let span = access.log_span();
+    prepare_call(inbound, peer, header, &access).in_span(span).await;
     // requests and flows are boxed to keep the future of long-lived TCP streams small
     if matches!(header.protocol, Protocol::Http | Protocol::Grpc) {
-        return Box::pin(serve_request(inbound, peer, (send, recv), header, &mut access)).await;
+        return Box::pin(serve_stream_request(inbound, peer, (send, recv), header, &mut access))
+            .in_span(span)
+            .await;
     }
     let mut stream = RelayStream::new((send, recv));
     if inbound.early_data != EarlyDataPolicy::All && !peer.wait_handshake().await {
         return record_unsent_reply(peer, &mut access);
     }
-    match header.protocol {
-        Protocol::Udp => Box::pin(serve_flow(inbound, peer, stream, header, &mut access)).await,
-        _ => serve_connection(inbound, peer, &mut stream, header, &mut access).await,
+    if header.protocol == Protocol::Udp {
+        return Box::pin(serve_flow(inbound, peer, stream, header, &mut access))
+            .in_span(span)
+            .await;
+    }
+    serve_connection(inbound, peer, &mut stream, header, &mut access).in_span(span).await;
+}
+
+/// Waits for what the decision on a stream needs: the policies, and the platform's view of `peer`.
+async fn prepare_call(
+    inbound: &InboundProxy,
+    peer: &StreamPeer,
+    header: &StreamHeader,
+    access: &AccessLogEntry,
+) {
+    tracing::debug!(
+        identity = %peer.identity(), service = %header.service, port = header.port,
+        protocol = %header.protocol, in_process = peer.sidecar().is_none(),
+        "accepted a stream"
+    );
+    CallPolicies::of(&InboundCall::on_stream(inbound, peer, header)).wait_until_known().await;
+    let Some(peer) = peer.sidecar() else { return };
+    if inbound.redundancy.contains(&header.service) {
+        peer.readers.flow_control().request_redundancy();
+    }
+    if let Some(callers) = &inbound.callers {
+        let port = inbound.policy.borrow().application_port(&header.service, port_of(header));
+        callers.prepare(peer, port, access).await;
     }
 }
 
 /// Reads a stream's first message, and starts compression if both sides want it.
 async fn read_first_message(
     inbound: &InboundProxy,
-    peer: &PeerConnection,
+    peer: &StreamPeer,
     send: &mut DataSendStream,
     recv: &mut DataRecvStream,
 ) -> Result<DataMessage, FrameError> {
     let compressed = &inbound.membership.compressed;
-    let is_offered = !compressed.is_empty() && peer.cluster != inbound.membership.cluster;
+    let is_offered = !compressed.is_empty() && peer.cluster() != inbound.membership.cluster;
     match read_frame(recv, MAX_STREAM_HEADER).await? {
         DataMessage::CompressionStart(_) if is_offered => recv.decompress(),
         first => return Ok(first),
@@ -251,28 +278,29 @@ async fn read_first_message(
 /// Serves a TCP connection: authorize, connect to the application, relay.
 async fn serve_connection(
     inbound: &InboundProxy,
-    peer: &PeerConnection,
+    peer: &StreamPeer,
     stream: &mut RelayStream,
     header: &StreamHeader,
     access: &mut AccessLogEntry,
 ) {
-    let would_refuse = match authorize_connection(inbound, peer, header) {
-        Ok(would_refuse) => would_refuse,
+    let call = InboundCall::on_stream(inbound, peer, header);
+    let would_refuse = match authorize_opaque(&call) {
+        Ok(would_refuse) => would_refuse.map(Box::new),
         Err(refused) => return refuse_stream(stream, refused, access).await,
     };
-    let (tcp, _permit) = match connect_to_application(inbound, peer, header, access).await {
+    let (tcp, _permit) = match connect_to_application(&call, header, access).await {
         Ok(connected) => connected,
         Err(refused) => return refuse_stream(stream, refused, access).await,
     };
     let Some(prelude) = send_acceptance(stream, would_refuse.is_some()).await else {
         if peer.local_close().is_none() && stream.is_abandoned().await {
-            return access.set_reason(CloseCode::Done.reason());
+            return access.set_reason(ReasonCode::Done);
         }
         record_unsent_reply(peer, access);
         return reset_tcp(&tcp);
     };
     let ended = {
-        let revoked = pin!(wait_revoked(inbound, peer, &header.service, PortKey::tcp(header.port)));
+        let revoked = pin!(wait_revoked(&call));
         let idle = inbound.limits.idle_timeout.get();
         tokio::select! {
             biased;
@@ -301,53 +329,17 @@ async fn serve_connection(
 /// Connects to the application, if the limits allow another stream. Returns the stream's permit
 /// too.
 async fn connect_to_application(
-    inbound: &InboundProxy,
-    peer: &PeerConnection,
+    call: &InboundCall<'_>,
     header: &StreamHeader,
     access: &mut AccessLogEntry,
 ) -> Result<(TcpStream, OwnedSemaphorePermit), StreamRefusal> {
     let permit =
-        Arc::clone(&inbound.streams).try_acquire_owned().map_err(|_| CloseCode::Overloaded)?;
-    let server = inbound.app.pick_server(&header.service, header.port, None);
-    let (tcp, descriptor) = dial_application(inbound, peer, header, server).await?;
+        Arc::clone(&call.inbound.streams).try_acquire_owned().map_err(|_| CloseCode::Overloaded)?;
+    let server = call.inbound.app.pick_server(&header.service, header.port, None);
+    let (tcp, descriptor) = call.dial(server).await?;
     access.descriptor = Some(descriptor);
     access.mark_connected();
     Ok((tcp, permit))
-}
-
-/// Dials the application within the client's deadline. Returns the connection's permit from the
-/// descriptor budget too.
-async fn dial_application(
-    inbound: &InboundProxy,
-    peer: &PeerConnection,
-    header: &StreamHeader,
-    outside_server: Option<std::net::SocketAddr>,
-) -> Result<(TcpStream, OwnedSemaphorePermit), StreamRefusal> {
-    let began = Instant::now();
-    let descriptor = inbound
-        .descriptors
-        .try_acquire()
-        .map_err(|error| StreamRefusal::new(CloseCode::Overloaded, &error))?;
-    let own = inbound.limits.upstream_connect_timeout.get();
-    let theirs = match header.deadline_ms {
-        0 => own,
-        ms => Duration::from_millis(ms.into()),
-    };
-    let sources = inbound.source_ips(peer);
-    let StreamHeader { service, port, .. } = header;
-    let limit = own.min(theirs);
-    let dialed = match outside_server {
-        Some(server) => Box::pin(inbound.app.dial_server(service, *port, server, limit)).await,
-        None => inbound.app.dial_from(service, *port, sources, limit).await,
-    };
-    let tcp = dialed.map_err(|error| match error.code() {
-        CloseCode::UpstreamTimeout if theirs < own => {
-            StreamRefusal::new(CloseCode::DeadlineExceeded, &error)
-        }
-        code => StreamRefusal::new(code, &error),
-    })?;
-    inbound.metrics.proxy.upstream_seconds.observe(began.elapsed().as_secs_f64());
-    Ok((tcp, descriptor))
 }
 
 /// Accepts the stream and returns any data already received; `None` if the reply could not be sent.
@@ -373,7 +365,7 @@ async fn relay_connection(
     mut prelude: Option<Box<RelayPrelude>>,
     would_refuse: Option<Box<DryRunDenial>>,
     access: &mut AccessLogEntry,
-    peer: &PeerConnection,
+    peer: &StreamPeer,
     idle: Duration,
 ) -> RelayEnd {
     if let Some(decision) = would_refuse {
@@ -382,6 +374,12 @@ async fn relay_connection(
             Err(end) => return end,
         }
     }
-    relay(tcp, stream, prelude, RelayContext { meter: &access.meter, readers: &peer.readers }, idle)
-        .await
+    relay(
+        tcp,
+        stream,
+        prelude,
+        RelayContext { meter: &access.meter, readers: peer.readers() },
+        idle,
+    )
+    .await
 }

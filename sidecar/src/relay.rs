@@ -96,7 +96,8 @@ impl RelayPrelude {
 #[derive(Clone, Copy)]
 pub(crate) struct RelayContext<'a> {
     pub(crate) meter: &'a ByteMeter,
-    pub(crate) readers: &'a StalledReaders,
+    /// `None` for a stream in memory.
+    pub(crate) readers: Option<&'a StalledReaders>,
 }
 
 /// Relays until both sides finish, one fails, or `idle` expires (zero disables it). On failure or
@@ -411,6 +412,7 @@ impl<'a> FromPeerCopier<'a> {
             self.shared.stop_check.set_write_blocked(true);
             // lets the other direction see that
             tokio::task::yield_now().await;
+            let Some(readers) = readers else { return std::future::pending().await };
             // boxed, so that an idle relay has no room reserved for it
             Box::pin(readers.track_stall()).await
         };

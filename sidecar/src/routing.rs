@@ -13,7 +13,9 @@ mod table;
 pub(crate) use backend_limits::{
     BackendConnectionPermit, BackendLimitError, BackendOutcome, BackendPermit,
 };
-pub(crate) use client_limits::{ClientLimitError, ClientRateLimits, RateLimitExceeded};
+pub(crate) use client_limits::{
+    ClientLimitError, ClientRateLimits, PortRateLimits, RateLimitExceeded,
+};
 pub(crate) use destination::{DialedAddress, OutboundRoute};
 pub(crate) use rule_state::client_network;
 pub(crate) use table::{PortRouteTable, RoutedRequest};

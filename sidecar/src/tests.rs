@@ -13,6 +13,7 @@ mod gateway_loss;
 mod http1;
 mod http2;
 mod http_keep_alive;
+mod inbound_pipeline;
 mod interim_responses;
 mod limits;
 mod long_paths;

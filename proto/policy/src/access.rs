@@ -20,11 +20,13 @@
 mod claims;
 mod external;
 mod matching;
+mod pending_headers;
 mod request;
 mod tristate;
 
 pub use claims::{Claims, flatten_claims};
 pub use external::ApplicableCheck;
+pub use pending_headers::PendingHeaders;
 pub use request::{AccessRequest, Operation};
 
 use causeway_model::{
@@ -45,13 +47,20 @@ pub struct Caller {
     role: SpiffeRole,
     /// Set if it is unauthenticated.
     address: Option<IpAddr>,
+    pub(crate) is_own_ingress: bool,
 }
 
 impl Caller {
     /// Creates a caller from the verified identity `id`.
     pub fn new(id: SpiffeId) -> Self {
         let role = id.role();
-        Self { id, role, address: None }
+        Self { id, role, address: None, is_own_ingress: false }
+    }
+
+    /// Creates the caller for an ingress in the same process. It may also call services that the
+    /// workload does not serve, as far as their access policies allow.
+    pub fn own_ingress(id: SpiffeId) -> Self {
+        Self { is_own_ingress: true, ..Self::new(id) }
     }
 
     /// Creates a caller that connects in plaintext from `ip`.

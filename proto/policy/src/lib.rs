@@ -14,7 +14,7 @@ pub mod route;
 
 pub use access::{
     AccessDecision, AccessOutcome, AccessRequest, AccessRules, ApplicableCheck, Caller, Claims,
-    ClustersByDomain, Operation, RuleRef, flatten_claims,
+    ClustersByDomain, Operation, PendingHeaders, RuleRef, flatten_claims,
 };
 pub use dry_run::DryRunCounter;
 pub use egress::{EgressRules, EgressVerdict, OutsideDestination, SearchList};

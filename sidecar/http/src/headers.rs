@@ -10,6 +10,9 @@ pub const REASON: HeaderName = HeaderName::from_static("causeway-reason");
 pub const HOP: HeaderName = HeaderName::from_static("causeway-hop");
 /// Between sidecars: requests with the same number share a connection to the application.
 pub const PINNED_CONNECTION: HeaderName = HeaderName::from_static("causeway-connection");
+/// Between sidecars, in an error response: the request met a closing connection, and the client
+/// should see that close instead.
+pub const CLOSED: HeaderName = HeaderName::from_static("causeway-closed");
 /// Between sidecars: the request may be cancelled because another endpoint has responded.
 pub const HEDGED: HeaderName = HeaderName::from_static("causeway-hedged");
 /// Between sidecars: the request is an authorization check, nested this deep in other checks.

@@ -72,6 +72,14 @@ impl AppSender {
         }
     }
 
+    /// The task that still sends the request's body, if dropping this does not end it.
+    pub fn detached_upload(&self) -> Option<tokio::task::AbortHandle> {
+        match self {
+            Self::Http1(_) => None,
+            Self::Http2(permit) => permit.upload(),
+        }
+    }
+
     /// Converts the connection into a tunnel after the application accepted an upgrade.
     pub async fn into_tunnel(self) -> Option<Http1Tunnel> {
         match self {
@@ -84,6 +92,8 @@ impl AppSender {
 #[derive(Debug, Default)]
 struct PoolEntry {
     http1: Vec<Http1Connection>,
+    /// Whether the application was last seen to keep HTTP/1.1 connections open after a response.
+    keeps_alive: bool,
     /// Checks since a connection was last requested or returned.
     unused_checks: u32,
     http2: Vec<Http2Connection>,
@@ -144,6 +154,7 @@ impl<K: Clone + Eq + Hash + Send + 'static> AppConnectionPool<K> {
                     if connection.is_idle() {
                         return Some(AppSender::Http1(Box::new(connection)));
                     }
+                    entry.keeps_alive &= !connection.is_newly_idle();
                 }
                 None
             }
@@ -151,6 +162,24 @@ impl<K: Clone + Eq + Hash + Send + 'static> AppConnectionPool<K> {
                 entry.reserve_http2().map(|permit| AppSender::Http2(Arc::new(permit)))
             }
         }
+    }
+
+    /// Takes an HTTP/1.1 connection for a request that cannot be repeated. Some applications close
+    /// after each response without saying so. Until one is known not to, it gets a moment to do so.
+    pub async fn take_settled(&self, key: &K) -> Option<AppSender> {
+        let sender = self.take(key, AppHttpVersion::Http1)?;
+        if let AppSender::Http1(connection) = &sender
+            && connection.is_newly_idle()
+            && !self.keeps_alive(key)
+            && !Box::pin(connection.stays_open()).await
+        {
+            return None;
+        }
+        Some(sender)
+    }
+
+    fn keeps_alive(&self, key: &K) -> bool {
+        self.0.lock().get(key).is_some_and(|entry| entry.keeps_alive)
     }
 
     /// Whether the application was recently found not to support HTTP/2.
@@ -215,6 +244,7 @@ impl<K: Clone + Eq + Hash + Send + 'static> AppConnectionPool<K> {
         }
         let mut all = self.0.lock();
         let entry = self.entry(&mut all, key);
+        entry.keeps_alive |= connection.was_kept_alive();
         if entry.http1.len() >= MAX_IDLE {
             entry.http1.retain(Http1Connection::is_idle);
         }
@@ -257,6 +287,21 @@ impl<K: Clone + Eq + Hash + Send + 'static> AppConnectionPool<K> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_late_close_after_the_first_response_is_awaited() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let tcp = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let (mut application, _) = listener.accept().unwrap();
+        std::io::Write::write_all(&mut application, b"HTTP/1.1 204 No Content\r\n\r\n").unwrap();
+        let mut connection = Box::new(Http1Connection::new(tcp, ()));
+        let request = http::Request::new(crate::AppBody::default());
+        connection.send(request, &Default::default()).await.unwrap();
+        let pool = AppConnectionPool::default();
+        pool.release(&(), AppSender::Http1(connection)).await;
+        let (taken, ()) = tokio::join!(biased; pool.take_settled(&()), async { drop(application) });
+        assert!(taken.is_none());
+    }
 
     #[tokio::test(start_paused = true)]
     async fn only_keys_in_use_are_kept() {

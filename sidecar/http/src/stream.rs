@@ -333,7 +333,7 @@ impl TunnelSource {
 }
 
 /// The connection that a body arrives on.
-pub trait StallTracker: Send + Sync + 'static {
+pub trait StallTracker: Clone + Unpin + Send + Sync + 'static {
     /// Polled while the application does not read the body, and dropped when it resumes.
     fn track_stall(&self) -> impl Future<Output = Infallible> + Send;
 }
@@ -344,25 +344,25 @@ pub struct MeshBody<P> {
     source: MeshBodySource,
     hint: SizeHint,
     bytes: Arc<AtomicU64>,
-    peer: Arc<P>,
+    peer: P,
     /// Receives the stream after the body, if a tunnel follows.
     tunnel_sender: Option<oneshot::Sender<Box<PeerBody<DataRecvStream>>>>,
 }
 
 impl<P: StallTracker> MeshBody<P> {
     /// Wraps `body`, received from `peer`.
-    pub fn new(body: PeerBody<DataRecvStream>, peer: &Arc<P>) -> Self {
+    pub fn new(body: PeerBody<DataRecvStream>, peer: &P) -> Self {
         let hint = body.size_hint();
         let source = if body.is_end_stream() {
             MeshBodySource::End
         } else {
             MeshBodySource::Stream(Box::new(body))
         };
-        Self { source, hint, bytes: Arc::default(), peer: Arc::clone(peer), tunnel_sender: None }
+        Self { source, hint, bytes: Arc::default(), peer: peer.clone(), tunnel_sender: None }
     }
 
     /// Wraps a body that precedes a tunnel, and returns the tunnel's source.
-    pub fn before_tunnel(body: PeerBody<DataRecvStream>, peer: &Arc<P>) -> (Self, TunnelSource) {
+    pub fn before_tunnel(body: PeerBody<DataRecvStream>, peer: &P) -> (Self, TunnelSource) {
         let (tunnel_sender, stream) = oneshot::channel();
         (
             Self { tunnel_sender: Some(tunnel_sender), ..Self::new(body, peer) },
@@ -371,20 +371,15 @@ impl<P: StallTracker> MeshBody<P> {
     }
 
     /// An empty body.
-    pub fn empty(peer: &Arc<P>) -> Self {
+    pub fn empty(peer: &P) -> Self {
         let hint = SizeHint::with_exact(0);
         Self {
             source: MeshBodySource::End,
             hint,
             bytes: Arc::default(),
-            peer: Arc::clone(peer),
+            peer: peer.clone(),
             tunnel_sender: None,
         }
-    }
-
-    /// The peer that sends it.
-    pub fn peer(&self) -> &Arc<P> {
-        &self.peer
     }
 
     /// Whether the declared length has been read. Readers that know the length may never poll for
@@ -432,7 +427,7 @@ impl<P: StallTracker> MeshBody<P> {
         let (frames, receiver) = mpsc::channel(1);
         self.source = match std::mem::replace(&mut self.source, MeshBodySource::End) {
             MeshBodySource::Stream(body) => {
-                spawn_in_place(read_body(body, frames, Arc::clone(&self.peer)));
+                spawn_in_place(read_body(body, frames, self.peer.clone()));
                 MeshBodySource::Task(receiver)
             }
             other => other,
@@ -444,7 +439,7 @@ impl<P: StallTracker> MeshBody<P> {
 async fn read_body(
     mut body: Box<PeerBody<DataRecvStream>>,
     frames: mpsc::Sender<BodyFrameResult>,
-    peer: Arc<impl StallTracker>,
+    peer: impl StallTracker,
 ) {
     loop {
         let permit = tokio::select! {

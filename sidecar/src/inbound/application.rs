@@ -269,6 +269,7 @@ impl AppConnector {
     ) -> Result<TcpStream, AppConnectError> {
         let error =
             |what, code| AppConnectError::Unreachable { addr: upstream.label(), what, code };
+        tracing::debug!(addr = upstream.label(), "connecting to the application");
         match timeout(limit, connect).await {
             Ok(Ok(tcp)) => Ok(tcp),
             Ok(Err(cause)) => {

@@ -1,129 +1,266 @@
-//! Authorization of inbound connections, flows and requests, when they start and again on every
-//! policy change. Requests are also subject to end-user tokens and per-client rate limits. The
-//! rules are evaluated by `causeway-policy`.
+//! Applies access policies to a connection, flow or request: when it starts, and again on every
+//! policy change. The rules are evaluated by `causeway-policy`.
+//!
+//! A call must pass the policies of the service that it names, if any, and those of the other
+//! services on the same application port.
 
-mod external;
-mod port_policies;
-
-pub(super) use port_policies::{PortAccess, PortPolicies};
-
-use super::InboundProxy;
-use super::end_user::{EndUser, RejectedToken};
-use super::refusal::{HEADER_TIMEOUT, StreamRefusal, violation};
-use crate::access_log::{AccessLogEntry, DryRunDenial, HttpLogFields};
-use crate::local_response::{ErrorFormat, LocalResponse};
-use crate::peer::PeerConnection;
-use crate::routing::{ClientLimitError, RateLimitExceeded};
-use causeway_http::{
-    AUTH_DEPTH, HEDGED, IDENTITY, MessageReader, PINNED_CONNECTION, RequestHead, SESSION,
+use super::call::{InboundCall, InboundCaller, port_of};
+use super::refusal::StreamRefusal;
+use super::request::InboundRequest;
+use crate::access_log::DryRunDenial;
+use crate::config::{PlaintextMode, SharedPortsMode};
+use causeway_model::{AccessMode, PortKey, ServiceName};
+use causeway_policy::{
+    AccessOutcome, InboundDecision, InboundPolicy, Operation, PendingHeaders, PortScope,
+    RefuseReason,
 };
-use causeway_model::{PortKey, ServiceName};
-use causeway_policy::route::{DEADLINE_HEADER, set_deadline, set_time_left, time_left};
-use causeway_policy::{AccessRequest, Claims, InboundPolicy, Operation};
-use causeway_runtime::clock::{since_epoch, unix_now};
-use causeway_transport::DataRecvStream;
 use causeway_wire::CloseCode;
-use causeway_wire::data::StreamHeader;
-use http::Uri;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
-/// Time allowed beyond the client's deadline, so that its more informative cancellation arrives
-/// first.
-const DEADLINE_SLACK: Duration = Duration::from_millis(100);
-/// The claims of a request without an end user.
-static NO_CLAIMS: Claims = Claims::new();
-
-/// Authorizes `operation` on `service` for the peer. Records dry-run refusals in `access`.
-pub(crate) fn authorize(
-    inbound: &InboundProxy,
-    peer: &PeerConnection,
-    service: &ServiceName,
-    operation: &Operation<'_>,
-    access: &mut AccessLogEntry,
-) -> Result<(), StreamRefusal> {
-    // the requests that follow are evaluated individually
-    let should_record = !matches!(operation, Operation::Opening { .. });
-    if let Some(decision) = evaluate(inbound, peer, service, operation)?
-        && should_record
-    {
-        access.record_dry_run_refusal(&decision);
-    }
-    Ok(())
+/// What a caller wants to do on the port: an [`Operation`] without a service.
+#[derive(Clone, Copy)]
+pub(super) enum PortAccess<'a> {
+    Opaque,
+    /// Some request.
+    Opening,
+    /// This request, with whatever its authorization servers may make of it.
+    Unchecked(&'a InboundRequest, &'a PendingHeaders<'a>),
+    Request(&'a InboundRequest),
 }
 
-/// Authorizes an opaque connection. On success, returns the dry-run refusal, if any.
-pub(super) fn authorize_connection(
-    inbound: &InboundProxy,
-    peer: &PeerConnection,
-    header: &StreamHeader,
-) -> Result<Option<Box<DryRunDenial>>, StreamRefusal> {
-    let operation = Operation::Opaque { port: PortKey::tcp(header.port) };
-    Ok(evaluate(inbound, peer, &header.service, &operation)?.map(Box::new))
+/// On success, the dry-run denial, if any.
+type Verdict = Result<Option<DryRunDenial>, StreamRefusal>;
+
+/// The policies that apply to one call.
+pub(super) struct CallPolicies<'a> {
+    call: &'a InboundCall<'a>,
+    /// The services besides the one that the caller has named.
+    pub(super) scope: PortScope<'a>,
+    /// In dry-run mode, their enforced policies are only reported too.
+    pub(super) mode: AccessMode,
 }
 
-/// Evaluates `operation` on `service` for the peer. On success, returns the dry-run refusal, if
-/// any.
-fn evaluate(
-    inbound: &InboundProxy,
-    peer: &PeerConnection,
-    service: &ServiceName,
-    operation: &Operation<'_>,
-) -> Result<Option<DryRunDenial>, StreamRefusal> {
-    // keep serving clients that may not have learned of the drain yet
-    if inbound.drain.is_closed() {
-        return Err(CloseCode::Draining.into());
+impl<'a> CallPolicies<'a> {
+    /// How long a new call waits for policies that are on their way.
+    pub(super) const WAIT: Duration = Duration::from_secs(5);
+
+    pub(super) fn of(call: &'a InboundCall<'a>) -> Self {
+        let header = match call.caller {
+            InboundCaller::Meshed(_, header) | InboundCaller::Ingress(_, header) => header,
+            InboundCaller::Unmeshed(unmeshed) => {
+                let scope = PortScope::Application(PortKey::tcp(unmeshed.to.port()));
+                return Self { call, scope, mode: unmeshed.mode };
+            }
+        };
+        let inbound = call.inbound;
+        let service = &header.service;
+        let port = port_of(header);
+        let shared = PortScope::SharedWith(service, port);
+        let (scope, mode) = match inbound.config.shared_ports {
+            // callers without a sidecar reach such a port too
+            SharedPortsMode::DryRun
+                if service.is_workload_ports()
+                    && inbound.config.plaintext == PlaintextMode::DryRun
+                    && inbound.policy.borrow().has_no_service(port) =>
+            {
+                (PortScope::Application(port), AccessMode::DryRun)
+            }
+            _ if service.is_workload_ports() => (PortScope::Application(port), AccessMode::Enforce),
+            SharedPortsMode::Enforce => (shared, AccessMode::Enforce),
+            SharedPortsMode::DryRun => (shared, AccessMode::DryRun),
+        };
+        Self { call, scope, mode }
     }
-    if peer.is_expired() {
-        let detail = "the certificate that the peer connected with has expired";
-        return Err(StreamRefusal::new(CloseCode::Draining, &detail));
+
+    /// The refusal while the policies are unknown. A client in the mesh tries another endpoint.
+    pub(super) fn unknown() -> StreamRefusal {
+        let detail = "the services on this port and their access policies have not been received \
+            from a gateway yet";
+        StreamRefusal::new(CloseCode::Draining, &detail)
     }
-    let policy = Arc::clone(&inbound.policy.borrow());
-    let decision = policy.authorize(&peer.caller, service, operation);
-    let own = decision.dry_run_denial().cloned();
-    let own = own.map(|outcome| DryRunDenial { service: service.clone(), outcome });
-    if let Some(reason) = decision.refused {
-        return Err(reason.into());
+
+    fn can_decide(&self, policy: &InboundPolicy) -> bool {
+        self.mode == AccessMode::DryRun || policy.knows(self.scope)
     }
-    if let Some(callers) = inbound.callers_for(peer) {
-        let port = policy.application_port(service, operation.port());
-        callers.admit(peer, port.unwrap_or(operation.port()))?;
+
+    /// Waits up to [`Self::WAIT`] for the policies, if they are enforced.
+    pub(super) async fn wait_until_known(&self) {
+        if self.can_decide(&self.call.inbound.policy.borrow()) {
+            return;
+        }
+        tracing::debug!("waiting for the access policies");
+        let mut policy = self.call.inbound.policy.clone();
+        // after a timeout, `admit` refuses
+        let _ = Box::pin(timeout(Self::WAIT, policy.wait_for(|now| self.can_decide(now)))).await;
     }
-    let wanted = match operation {
-        Operation::Opaque { .. } => PortAccess::Opaque,
-        Operation::Opening { .. } => PortAccess::Opening,
-        // `PortPolicies::admit_request` follows, which verifies the token for each service
-        Operation::Request { .. } => return Ok(own),
-    };
-    let others = PortPolicies::for_peer(inbound, peer, service, operation.port());
-    Ok(own.or(others.admit(&policy, wanted)?))
+
+    /// Calls `visit` with each service port whose policies apply, and how they do.
+    pub(super) fn for_each_service(
+        &self,
+        policy: &InboundPolicy,
+        mut visit: impl FnMut(&ServiceName, PortKey, AccessMode),
+    ) {
+        if let Some((service, port)) = self.call.named() {
+            visit(service, port, AccessMode::Enforce);
+        }
+        for binding in policy.bindings(self.scope) {
+            visit(&binding.service, binding.port.key(), self.mode);
+        }
+    }
+
+    /// Decides on a new call.
+    pub(super) fn admit(&self, policy: &Arc<InboundPolicy>, wanted: PortAccess<'_>) -> Verdict {
+        self.check_connection()?;
+        let named = self.evaluate_named(policy, wanted)?;
+        self.check_network_policies(policy)?;
+        if !self.can_decide(policy) {
+            return Err(Self::unknown());
+        }
+        Ok(named.or(self.evaluate_port(policy, wanted)?))
+    }
+
+    /// Only a meshed caller can move to another endpoint.
+    fn check_connection(&self) -> Result<(), StreamRefusal> {
+        let InboundCaller::Meshed(peer, _) = self.call.caller else { return Ok(()) };
+        // keep serving clients that may not have learned of the drain yet
+        if self.call.inbound.drain.is_closed() {
+            return Err(CloseCode::Draining.into());
+        }
+        if peer.is_expired() {
+            let detail = "the certificate that the peer connected with has expired";
+            return Err(StreamRefusal::new(CloseCode::Draining, &detail));
+        }
+        Ok(())
+    }
+
+    /// The platform itself applies them to the plain connections of the other callers.
+    fn check_network_policies(&self, policy: &InboundPolicy) -> Result<(), StreamRefusal> {
+        let InboundCaller::Meshed(peer, header) = self.call.caller else { return Ok(()) };
+        let Some(callers) = &self.call.inbound.callers else { return Ok(()) };
+        let port = port_of(header);
+        callers.admit(peer, policy.application_port(&header.service, port).unwrap_or(port))
+    }
+
+    /// Decides on an open call. A new service on its port does not end it while that service's
+    /// policies are unknown.
+    pub(super) fn evaluate(&self, policy: &Arc<InboundPolicy>, wanted: PortAccess<'_>) -> Verdict {
+        let named = self.evaluate_named(policy, wanted)?;
+        Ok(named.or(self.evaluate_port(policy, wanted)?))
+    }
+
+    fn evaluate_named(&self, policy: &Arc<InboundPolicy>, wanted: PortAccess<'_>) -> Verdict {
+        let Some((service, port)) = self.call.named() else { return Ok(None) };
+        let decision = self.decide(policy, service, port, wanted, |operation| {
+            policy.authorize(self.call.principal(), service, operation)
+        });
+        if let Some(reason) = decision.refused {
+            return Err(reason.into());
+        }
+        let outcome = decision.dry_run_denial().cloned();
+        Ok(outcome.map(|outcome| DryRunDenial { service: service.clone(), outcome }))
+    }
+
+    fn evaluate_port(&self, policy: &Arc<InboundPolicy>, wanted: PortAccess<'_>) -> Verdict {
+        let mut first = None;
+        for binding in policy.bindings(self.scope) {
+            let service = &binding.service;
+            let decision = self.decide(policy, service, binding.port.key(), wanted, |operation| {
+                policy.authorize_binding(self.call.principal(), &binding, operation)
+            });
+            let outcome = match decision.refused {
+                None => decision.dry_run_denial().cloned(),
+                Some(RefuseReason::PolicyUnknown { .. }) => None,
+                Some(RefuseReason::Denied { ruling, .. }) if self.mode == AccessMode::DryRun => {
+                    Some(ruling)
+                }
+                Some(reason) => return Err(reason.into()),
+            };
+            let denial = |outcome| DryRunDenial { service: service.clone(), outcome };
+            first = first.or(outcome.map(denial));
+        }
+        Ok(first)
+    }
+
+    /// Passes `wanted` to `authorize` as an operation on `port` of `service`.
+    fn decide(
+        &self,
+        policy: &Arc<InboundPolicy>,
+        service: &ServiceName,
+        port: PortKey,
+        wanted: PortAccess<'_>,
+        authorize: impl Fn(&Operation<'_>) -> InboundDecision,
+    ) -> InboundDecision {
+        let (request, pending) = match wanted {
+            PortAccess::Opaque => return authorize(&Operation::Opaque { port }),
+            PortAccess::Opening => return authorize(&Operation::Opening { port }),
+            PortAccess::Unchecked(request, pending) => (request, Some(pending)),
+            PortAccess::Request(request) => (request, None),
+        };
+        let mut user = None;
+        if !pending.is_some_and(PendingHeaders::contains_token) {
+            // a token that was valid at the start stays valid unless the policy stops trusting it
+            let verifier = &self.call.inbound.end_users;
+            let first = request.user_for(service);
+            match verifier.reverify(policy, service, &request.head.headers, first, request.began) {
+                Ok(verified) => user = verified,
+                Err(why) => {
+                    tracing::debug!(%service, reason = %why.reason, "the token is not trusted");
+                    return self.token_denial(policy, service);
+                }
+            }
+        }
+        let request = request.for_rules(user.as_ref());
+        if let Some(pending) = pending {
+            return authorize(&Operation::Request { port, request: request.with_pending(pending) });
+        }
+        let decision = authorize(&Operation::Request { port, request });
+        tracing::debug!(
+            %service,
+            outcome = decision.access.as_ref().map(|access| display(&access.outcome)),
+            "evaluated the access rules"
+        );
+        decision
+    }
+
+    fn token_denial(&self, policy: &InboundPolicy, service: &ServiceName) -> InboundDecision {
+        let policies = policy.enforced_jwt_policies(service).cloned().collect();
+        let refused = RefuseReason::Denied {
+            caller: self.call.principal().id().clone(),
+            service: service.clone(),
+            ruling: AccessOutcome::NotAllowed(policies),
+        };
+        InboundDecision { refused: Some(refused), access: None }
+    }
 }
 
-/// Resolves when a previously allowed connection or flow to `port` is denied.
-pub(crate) async fn wait_revoked(
-    inbound: &InboundProxy,
-    peer: &PeerConnection,
-    service: &ServiceName,
-    port: PortKey,
-) -> StreamRefusal {
-    wait_policy_refusal(inbound, |policy| {
-        let others = PortPolicies::for_peer(inbound, peer, service, port);
-        let own = policy.authorize(&peer.caller, service, &Operation::Opaque { port }).refused;
-        own.map(StreamRefusal::from).or_else(|| others.revokes(policy, PortAccess::Opaque))
+/// Decides on a new connection or flow.
+pub(super) fn authorize_opaque(call: &InboundCall<'_>) -> Verdict {
+    let denial =
+        CallPolicies::of(call).admit(&call.inbound.current_policy(), PortAccess::Opaque)?;
+    tracing::debug!(dry_run_denies = denial.is_some(), "authorized");
+    Ok(denial)
+}
+
+/// Resolves when a connection or flow is denied. Poll it before relaying, since the policy may have
+/// changed while connecting.
+pub(super) fn wait_revoked(call: &InboundCall<'_>) -> impl Future<Output = StreamRefusal> {
+    wait_policy_refusal(call, move |policy| {
+        CallPolicies::of(call).evaluate(policy, PortAccess::Opaque).err()
     })
-    .await
 }
 
 /// Resolves when `refuses` returns a refusal. It is called now and on every policy change.
-pub(crate) async fn wait_policy_refusal(
-    inbound: &InboundProxy,
+pub(super) async fn wait_policy_refusal(
+    call: &InboundCall<'_>,
     refuses: impl Fn(&Arc<InboundPolicy>) -> Option<StreamRefusal>,
 ) -> StreamRefusal {
-    let mut policy = inbound.policy.clone();
+    let mut policy = call.inbound.policy.clone();
     loop {
         let now = Arc::clone(&policy.borrow_and_update());
         if let Some(refused) = refuses(&now) {
+            tracing::debug!(cause = refused.detail, "a policy change ends the call");
             return refused;
         }
         drop(now);
@@ -132,236 +269,4 @@ pub(crate) async fn wait_policy_refusal(
             return std::future::pending().await;
         }
     }
-}
-
-/// A request that the current policy allows.
-pub(super) struct AdmittedRequest {
-    /// The head to send to the application.
-    pub(super) head: RequestHead,
-    /// The original request target.
-    target: Uri,
-    /// The authenticated end user.
-    user: Option<Arc<EndUser>>,
-    /// The same, as verified for the services in [`PortPolicies`].
-    port_users: Vec<(ServiceName, Arc<EndUser>)>,
-    /// Start time, in Unix seconds.
-    began: u64,
-    /// When this side ends the request, if the client set a deadline.
-    pub(super) deadline: Option<Instant>,
-    /// The number of the client's connection, if that is pinned.
-    pub(super) pin: Option<u64>,
-    /// Its session at an ingress.
-    pub(super) session: Option<u64>,
-    /// The number of authorization checks that have led to it. It can only cause a refusal.
-    auth_depth: u64,
-}
-
-/// Why an inbound request is rejected.
-pub(super) enum RequestRejection {
-    /// The peer is not allowed to make it.
-    Refused(StreamRefusal),
-    /// The end user's token is invalid.
-    BadToken { why: RejectedToken, format: ErrorFormat },
-    /// A route or an authorization server generates the response.
-    Local { response: LocalResponse, format: ErrorFormat },
-}
-
-impl From<StreamRefusal> for RequestRejection {
-    fn from(refused: StreamRefusal) -> Self {
-        Self::Refused(refused)
-    }
-}
-
-impl AdmittedRequest {
-    /// Starts a request that has yet to be authorized.
-    pub(super) fn new(head: RequestHead) -> Result<Self, StreamRefusal> {
-        let target = head.target().map_err(|error| violation(&error))?;
-        let began = unix_now();
-        Ok(Self {
-            head,
-            target,
-            user: None,
-            port_users: Vec::new(),
-            began,
-            deadline: None,
-            pin: None,
-            session: None,
-            auth_depth: 0,
-        })
-    }
-
-    /// Verifies the request's token against the policies of `service`.
-    async fn authenticate(
-        &self,
-        inbound: &InboundProxy,
-        service: &ServiceName,
-    ) -> Result<Option<Arc<EndUser>>, RequestRejection> {
-        let headers = &self.head.headers;
-        let found = inbound.end_users.authenticate(&inbound.policy, service, headers, self.began);
-        found.await.map_err(|why| RequestRejection::BadToken {
-            why,
-            format: ErrorFormat::for_request(headers),
-        })
-    }
-
-    /// The request as access rules see it.
-    fn operation<'a>(&'a self, port: PortKey, user: Option<&'a EndUser>) -> Operation<'a> {
-        let request = |claims| {
-            AccessRequest::new(&self.head.method, &self.target, &self.head.headers, claims)
-        };
-        let request = match user {
-            Some(user) => request(&user.claims).trusted_by(&user.trusting_policies),
-            None => request(&NO_CLAIMS),
-        };
-        Operation::Request { port, request }
-    }
-
-    /// Resolves when a policy change denies the request. A token that was valid at the start stays
-    /// valid unless the policy stops trusting it.
-    pub(super) async fn revoked(
-        &self,
-        inbound: &InboundProxy,
-        peer: &PeerConnection,
-        header: &StreamHeader,
-    ) -> StreamRefusal {
-        let service = &header.service;
-        let port = PortKey::tcp(header.port);
-        let refuses = |policy: &Arc<InboundPolicy>| {
-            let mut user = None;
-            if policy.reads_tokens(service) {
-                let headers = &self.head.headers;
-                let first = self.user.as_deref();
-                match inbound.end_users.reverify(policy, service, headers, first, self.began) {
-                    Ok(verified) => user = verified,
-                    Err(why) => return Some(StreamRefusal::new(CloseCode::Denied, &why.detail)),
-                }
-            }
-            let operation = self.operation(port, user.as_ref());
-            let others = PortPolicies::for_peer(inbound, peer, service, port);
-            let own = policy.authorize(&peer.caller, service, &operation).refused;
-            own.map(StreamRefusal::from)
-                .or_else(|| others.revokes(policy, PortAccess::Request(self)))
-        };
-        wait_policy_refusal(inbound, refuses).await
-    }
-}
-
-/// Reads the request head from `reader` and authorizes it. Reads nothing from a peer that may make
-/// no requests at all.
-pub(super) async fn authorize_request(
-    inbound: &InboundProxy,
-    peer: &PeerConnection,
-    header: &StreamHeader,
-    reader: &mut MessageReader<DataRecvStream>,
-    access: &mut AccessLogEntry,
-) -> Result<AdmittedRequest, RequestRejection> {
-    let service = &header.service;
-    let port = PortKey::tcp(header.port);
-    authorize(inbound, peer, service, &Operation::Opening { port }, access)?;
-    let head = timeout(HEADER_TIMEOUT, reader.head::<RequestHead>()).await;
-    let head =
-        head.map_err(|_| violation(&format!("no request head within {HEADER_TIMEOUT:?}")))?;
-    let mut head = head.map_err(|error| violation(&error))?;
-    access.record_request(HttpLogFields::from_head(&head), &head.headers);
-    let now = since_epoch();
-    // an absolute deadline refers to another host's clock
-    head.headers.remove(DEADLINE_HEADER);
-    let caller_timeout = time_left(&head.headers, now);
-    let number = |name| head.headers.get(name)?.to_str().ok()?.parse().ok();
-    let pin = number(PINNED_CONNECTION);
-    let session = number(SESSION);
-    let auth_depth = number(AUTH_DEPTH).unwrap_or(0);
-    if let Some(wait) = access.wait() {
-        (wait.timeout, wait.is_hedged) = (caller_timeout, head.headers.contains_key(HEDGED));
-    }
-    // do not rely on the peer's header filtering; strip before any rule is evaluated
-    causeway_http::sanitize_from_peer(&mut head.headers);
-    let identity = peer.identity_header.get(inbound.membership.svid.current().id(), &peer.identity);
-    if let Some(identity) = identity {
-        head.headers.insert(IDENTITY, identity);
-    }
-    let deadline = caller_timeout.and_then(|left| propagate_deadline(&mut head, left, now));
-    let mut admitted =
-        AdmittedRequest { deadline, pin, session, auth_depth, ..AdmittedRequest::new(head)? };
-    if inbound.policy.borrow().reads_tokens(service) {
-        admitted.user = admitted.authenticate(inbound, service).await?;
-    }
-    let operation = admitted.operation(port, admitted.user.as_deref());
-    let path = authorize_path(inbound, peer, service, &operation, access)?;
-    if let Some(path) = path {
-        admitted.head.set_path(&path).map_err(|error| violation(&error))?;
-    }
-    PortPolicies::for_peer(inbound, peer, service, port)
-        .admit_request(&mut admitted, access)
-        .await?;
-    apply_client_limit(inbound, peer, header, &mut admitted.head, access)?;
-    let checks = PortPolicies::for_peer(inbound, peer, service, port)
-        .external_checks(Some((service, port)), &admitted);
-    if !checks.is_empty() {
-        Box::pin(admitted.ask_servers(inbound, &peer.caller, checks)).await?;
-    }
-    Ok(admitted)
-}
-
-/// Sets the deadline headers from the time `left` at `now`. Returns when this side ends the request
-/// if the client has not.
-fn propagate_deadline(head: &mut RequestHead, left: Duration, now: Duration) -> Option<Instant> {
-    set_time_left(&mut head.headers, left);
-    set_deadline(&mut head.headers, left, now);
-    Instant::now().checked_add(left.saturating_add(DEADLINE_SLACK))
-}
-
-/// Applies the route's per-client rate limit. As in outbound routing, a path that was matched is
-/// forwarded in normalized form.
-fn apply_client_limit(
-    inbound: &InboundProxy,
-    peer: &PeerConnection,
-    header: &StreamHeader,
-    head: &mut RequestHead,
-    access: &mut AccessLogEntry,
-) -> Result<(), RequestRejection> {
-    let Some(limits) = inbound.clients.for_port(&header.service, header.port) else {
-        return Ok(());
-    };
-    let format = ErrorFormat::for_request(&head.headers);
-    let (mut parts, ()) = head.request(()).map_err(|error| violation(&error))?.into_parts();
-    let original_uri = parts.uri.clone();
-    limits.admit(&mut parts, &peer.identity).map_err(|error| {
-        let response = match error {
-            ClientLimitError::Path(bad) => bad.into(),
-            ClientLimitError::RateLimited(RateLimitExceeded { rule, left }) => {
-                access.rule = Some(rule.to_string());
-                LocalResponse::rate_limited(left)
-            }
-        };
-        RequestRejection::Local { response, format }
-    })?;
-    if parts.uri != original_uri {
-        head.set_path(parts.uri.path()).map_err(|error| violation(&error))?;
-    }
-    Ok(())
-}
-
-/// Authorizes `operation`. If rules match on paths, returns the normalized path, which the
-/// application must receive.
-fn authorize_path(
-    inbound: &InboundProxy,
-    peer: &PeerConnection,
-    service: &ServiceName,
-    operation: &Operation<'_>,
-    access: &mut AccessLogEntry,
-) -> Result<Option<String>, StreamRefusal> {
-    authorize(inbound, peer, service, operation, access).map_err(|refused| {
-        let path_error = operation.request().and_then(AccessRequest::path_error);
-        match path_error {
-            Some(why) if refused.code == CloseCode::Denied => {
-                StreamRefusal { detail: format!("{}; {why}", refused.detail), ..refused }
-            }
-            _ => refused,
-        }
-    })?;
-    if !inbound.policy.borrow().reads_paths(service) {
-        return Ok(None);
-    }
-    Ok(operation.request().and_then(AccessRequest::path).map(ToString::to_string))
 }

@@ -2,11 +2,12 @@
 
 use super::InboundProxy;
 use crate::metrics::TrafficDirection;
-use crate::peer::{LocalClose, PeerConnection, TIMED_OUT, TrustGuard, hello, valid_until};
+use crate::peer::{LocalClose, PeerConnection, TrustGuard, hello, valid_until};
 use crate::udp::discard_datagrams;
 use crate::wake_filter::poll_when_woken;
-use causeway_model::{SpiffeId, SpiffeRole};
+use causeway_model::{ReasonCode, SpiffeId, SpiffeRole};
 use causeway_runtime::workers::allow_moves;
+use causeway_runtime::{InSpan, log_span};
 use causeway_transport::{
     Connection, ConnectionError, Incoming, OverlayEndpoint, ZeroRttAccepted, close, close_reason,
     close_reason_text, peer_chain, peer_identity,
@@ -26,7 +27,8 @@ impl InboundProxy {
         let mut turn = 0;
         while let Some(incoming) = endpoint.accept().await {
             let Ok(permit) = Arc::clone(&self.peers).try_acquire_owned() else {
-                self.metrics.peer_refused(CloseCode::Overloaded.reason());
+                self.metrics.peer_refused(ReasonCode::Overloaded);
+                tracing::debug!("refused a peer, because limits.max-connections is reached");
                 incoming.refuse();
                 continue;
             };
@@ -50,13 +52,16 @@ impl InboundProxy {
                     tracing::debug!(cause = close_reason_text(&error), "a peer's handshake failed");
                     return;
                 }
-                Err(_) => return self.metrics.peer_refused(TIMED_OUT),
+                Err(_elapsed) => {
+                    tracing::debug!("a peer's handshake timed out");
+                    return self.metrics.peer_refused(ReasonCode::TimedOut);
+                }
             };
         let (identity, trust_guard) = match self.identify(&connection) {
             Ok(identified) => identified,
             Err(LocalClose { code, text }) => {
                 self.metrics.peer_refused(code.reason());
-                tracing::warn!(reason = code.reason(), cause = text, "refused a peer");
+                tracing::warn!(reason = code.reason().as_str(), cause = text, "refused a peer");
                 return close(&connection, code, &text);
             }
         };
@@ -66,9 +71,9 @@ impl InboundProxy {
                 "the limit of {most} connected peers with this identity is reached: raise \
                  limits.max-peers-per-identity"
             );
-            self.metrics.peer_refused(CloseCode::Overloaded.reason());
+            self.metrics.peer_refused(ReasonCode::Overloaded);
             tracing::warn!(
-                %identity, reason = CloseCode::Overloaded.reason(),
+                %identity, reason = ReasonCode::Overloaded.as_str(),
                 cause = text,
                 "refused a peer"
             );
@@ -93,12 +98,14 @@ impl InboundProxy {
                 );
                 peer.set_details(details);
                 resuming.into_iter().for_each(|handshake| peer.set_handshake(handshake));
-                self.serve(endpoint, &Arc::new(peer), &hello.direct).await;
+                let peer = Arc::new(peer);
+                let span = || log_span!("peer", endpoint = %peer.instance, cluster = %peer.cluster);
+                self.serve(endpoint, &peer, &hello.direct).in_span(span).await;
             }
             Err(error) => {
                 self.metrics.peer_refused(error.reason());
                 tracing::debug!(
-                    %identity, reason = error.reason(), %error,
+                    %identity, reason = error.reason().as_str(), %error,
                     "hello exchange with a peer failed"
                 );
             }
@@ -160,7 +167,7 @@ impl InboundProxy {
         };
         open.dec();
         tracing::debug!(
-            %peer, reason = peer.reason(&end), cause = close_reason_text(&end),
+            %peer, reason = peer.reason(&end).as_str(), cause = close_reason_text(&end),
             "a peer disconnected"
         );
     }

@@ -1,28 +1,31 @@
 //! Serves captured connections from callers without a sidecar.
 //!
 //! The caller is unauthenticated, and must pass the policies of every service that leads to the
-//! port it dialed. Bytes are relayed unchanged, unless a policy applies and they are HTTP (`http`).
+//! port it dialed. Bytes are relayed unchanged, unless they are HTTP and a policy or limit applies.
 
-mod exchange;
 mod http;
+mod responder;
+mod session;
 
-use super::authorization::{PortAccess, PortPolicies, wait_policy_refusal};
+use super::authorization::{CallPolicies, PortAccess, wait_policy_refusal};
+use super::call::{InboundCall, InboundCaller};
+use super::http::client_limits;
 use super::refusal::StreamRefusal;
+use super::unmeshed_caller::{DialedApplication, UnmeshedCaller};
 use super::{AppConnector, InboundProxy};
 use crate::access_log::AccessLogEntry;
 use crate::config::{PlaintextMode, SidecarConfig};
+use crate::first_bytes::{DetectedProtocol, sniff};
 use crate::metrics::TrafficDirection;
-use crate::outbound::{
-    DetectedProtocol, LONG_DETECTION_TIMEOUT, OutboundAdmission, accept_loop, sniff,
-};
+use crate::outbound::{LONG_DETECTION_TIMEOUT, OutboundAdmission, accept_loop};
 use crate::quic_stream::RelayEnd;
 use crate::relay::{RelaySide, relay_plain, reset_tcp};
 use crate::wake_filter::poll_when_woken;
 use causeway_capture::original_destination;
-use causeway_model::{AccessMode, PortKey};
-use causeway_policy::{Caller, PortScope};
-use causeway_runtime::Drain;
+use causeway_model::{AccessMode, ReasonCode};
+use causeway_policy::Caller;
 use causeway_runtime::workers::allow_moves;
+use causeway_runtime::{Drain, InSpan};
 use causeway_wire::CloseCode;
 use socket2::{SockRef, TcpKeepalive};
 use std::io;
@@ -84,7 +87,10 @@ impl PlaintextProxy {
             match original_destination(&tcp) {
                 Ok(to) => worker.spawn(self.serve(tcp, from, to)),
                 // it dialed this listener, so proxying it would loop
-                Err(_) => reset_tcp(&tcp),
+                Err(error) => {
+                    tracing::debug!(client = %from, %error, "the connection was not captured");
+                    reset_tcp(&tcp);
+                }
             }
             ControlFlow::Continue(())
         })
@@ -102,12 +108,13 @@ impl PlaintextProxy {
         metrics.proxy.plaintext_connections.inc();
         let mut access =
             AccessLogEntry::for_connection(TrafficDirection::Inbound, metrics, self.drain.guard());
-        let caller = Caller::unauthenticated(from.ip());
-        let call = PlaintextCall { proxy: Arc::clone(self), caller, from, to };
+        let call = PlaintextCall { proxy: Arc::clone(self), unmeshed: self.caller(from, to) };
         call.describe(&mut access);
         let guard = drain.guard();
         let force_close = force_close.clone();
-        async move {
+        let span = access.log_span();
+        let served = async move {
+            tracing::debug!(client = %from, addr = %to, "accepted a connection without a sidecar");
             allow_moves();
             let _guard = guard;
             let tcp = Arc::new(tcp);
@@ -117,25 +124,36 @@ impl PlaintextProxy {
                 None => {}
             }
             reset_tcp(&tcp);
-        }
+        };
+        served.in_span(span)
     }
 
-    fn descriptor(&self) -> Result<OwnedSemaphorePermit, StreamRefusal> {
-        let descriptor = self.admission.descriptors.try_acquire();
-        descriptor.map_err(|error| StreamRefusal::new(CloseCode::Overloaded, &error))
+    fn caller(&self, from: SocketAddr, to: SocketAddr) -> UnmeshedCaller {
+        let mode = match self.mode {
+            PlaintextMode::Ignore | PlaintextMode::DryRun => AccessMode::DryRun,
+            PlaintextMode::Enforce | PlaintextMode::Refuse => AccessMode::Enforce,
+        };
+        UnmeshedCaller {
+            caller: Caller::unauthenticated(from.ip()),
+            from,
+            to,
+            mode,
+            app: self.app.clone(),
+            descriptors: self.admission.descriptors.clone(),
+            connect_timeout: self.admission.limits.upstream_connect_timeout.get(),
+            dialed: Default::default(),
+            pool: Default::default(),
+        }
     }
 }
 
 /// The reason for a caller outside the mesh, which is never refused because of a drain.
-fn reason(refused: &StreamRefusal) -> &'static str {
+fn reason(refused: &StreamRefusal) -> ReasonCode {
     match refused.code {
-        CloseCode::Draining => "policy-unknown",
+        CloseCode::Draining => ReasonCode::PolicyUnknown,
         code => code.reason(),
     }
 }
-
-/// A connection to the application, and its permit from the descriptor budget.
-type DialedApplication = (TcpStream, OwnedSemaphorePermit);
 
 /// What the policies require for a new connection.
 enum PlaintextHandling {
@@ -149,12 +167,10 @@ enum PlaintextHandling {
     Refuse(StreamRefusal),
 }
 
-/// The two ends of one captured connection.
+/// One captured connection.
 struct PlaintextCall {
     proxy: Arc<PlaintextProxy>,
-    caller: Caller,
-    from: SocketAddr,
-    to: SocketAddr,
+    unmeshed: UnmeshedCaller,
 }
 
 impl PlaintextCall {
@@ -165,25 +181,29 @@ impl PlaintextCall {
         access: &mut AccessLogEntry,
     ) -> Result<(), StreamRefusal> {
         let _permit = self.admit(access).await?;
-        let (dialed, lifetime) = match self.handling() {
-            PlaintextHandling::Relay => return self.relay(tcp, self.dial().await?, access).await,
+        let lifetime = match self.handling() {
+            PlaintextHandling::Relay => {
+                return self.relay(tcp, self.unmeshed.dial().await?, access).await;
+            }
             PlaintextHandling::Detect => {
-                let dialed = self.dial().await?;
+                let dialed = self.unmeshed.dial().await?;
                 if !self.starts_with_request(tcp, &dialed.0, access).await? {
                     return self.relay(tcp, dialed, access).await;
                 }
-                (Some(dialed), None)
+                *self.unmeshed.dialed.lock() = Some(dialed);
+                None
             }
             PlaintextHandling::RequestsOnly(refused) => {
                 expect_request(tcp, FIRST_REQUEST_TIMEOUT, refused).await?;
-                (None, None)
+                None
             }
             PlaintextHandling::Refuse(refused) => {
                 expect_request(tcp, LONG_DETECTION_TIMEOUT, refused).await?;
-                (None, Some(LONG_DETECTION_TIMEOUT))
+                Some(LONG_DETECTION_TIMEOUT)
             }
         };
-        Box::pin(http::serve_requests(self, tcp, dialed, lifetime, access)).await;
+        tracing::debug!("deciding on each request");
+        Box::pin(http::serve_requests(self, tcp, lifetime, access)).await;
         Ok(())
     }
 
@@ -200,36 +220,32 @@ impl PlaintextCall {
             let detail = "too many plaintext connections are open: raise limits.max-connections";
             StreamRefusal::new(CloseCode::Overloaded, &detail)
         })?;
-        access.descriptor = Some(self.proxy.descriptor()?);
-        if self.mode() == AccessMode::Enforce {
-            let known =
-                async { self.policies(self.proxy.mesh.wait().await).wait_until_known().await };
+        access.descriptor = Some(self.unmeshed.descriptor()?);
+        if self.unmeshed.mode == AccessMode::Enforce {
+            let known = async {
+                let call = self.to(self.proxy.mesh.wait().await);
+                CallPolicies::of(&call).wait_until_known().await
+            };
             // after a timeout, `handling` refuses
-            let _ = timeout(PortPolicies::WAIT, known).await;
+            let _ = timeout(CallPolicies::WAIT, known).await;
             self.describe(access);
         }
         Ok(permit)
     }
 
-    fn mode(&self) -> AccessMode {
-        match self.proxy.mode {
-            PlaintextMode::Ignore | PlaintextMode::DryRun => AccessMode::DryRun,
-            PlaintextMode::Enforce | PlaintextMode::Refuse => AccessMode::Enforce,
-        }
-    }
-
-    fn policies<'a>(&'a self, inbound: &'a InboundProxy) -> PortPolicies<'a> {
-        let scope = PortScope::Application(PortKey::tcp(self.to.port()));
-        PortPolicies { inbound, caller: &self.caller, scope, mode: self.mode() }
+    fn to<'a>(&'a self, inbound: &'a InboundProxy) -> InboundCall<'a> {
+        InboundCall { inbound, caller: InboundCaller::Unmeshed(&self.unmeshed) }
     }
 
     /// Records the addresses, and the first service on the port.
     fn describe(&self, access: &mut AccessLogEntry) {
-        (access.src_addr, access.dst_addr) = (Some(self.from), Some(self.to));
+        access.src_addr = Some(self.unmeshed.from);
+        access.dst_addr = Some(self.unmeshed.to);
         let Some(inbound) = self.proxy.mesh.get() else { return };
-        let policy = inbound.policy.borrow();
+        let call = self.to(inbound);
+        let policy = inbound.current_policy();
         let first = policy
-            .bindings(self.policies(inbound).scope)
+            .bindings(CallPolicies::of(&call).scope)
             .find(|binding| !binding.service.is_workload_ports());
         access.service = first.map(|binding| (binding.service.clone(), binding.port.port));
         access.is_served = access.service.is_some();
@@ -237,14 +253,15 @@ impl PlaintextCall {
     }
 
     fn handling(&self) -> PlaintextHandling {
-        let enforces = self.mode() == AccessMode::Enforce;
+        let enforces = self.unmeshed.mode == AccessMode::Enforce;
         let inbound = match self.proxy.mesh.get() {
             Some(inbound) => inbound,
-            None if enforces => return PlaintextHandling::Refuse(PortPolicies::unknown()),
+            None if enforces => return PlaintextHandling::Refuse(CallPolicies::unknown()),
             None => return PlaintextHandling::Relay,
         };
-        let policies = self.policies(inbound);
-        let policy = Arc::clone(&inbound.policy.borrow());
+        let call = self.to(inbound);
+        let policies = CallPolicies::of(&call);
+        let policy = inbound.current_policy();
         let restricts_http = policy
             .bindings(policies.scope)
             .any(|one| one.port.protocol.may_carry_http() && policy.is_restricted(&one.service));
@@ -254,17 +271,8 @@ impl PlaintextCall {
             // a dry run parses requests only if its result depends on them
             [Ok(Some(_)), Ok(None)] => PlaintextHandling::Detect,
             _ if enforces && restricts_http => PlaintextHandling::Detect,
+            _ if !client_limits(&call, &policy).is_empty() => PlaintextHandling::Detect,
             _ => PlaintextHandling::Relay,
-        }
-    }
-
-    /// Connects to the address that the caller dialed, from the caller's address.
-    async fn dial(&self) -> Result<DialedApplication, StreamRefusal> {
-        let descriptor = self.proxy.descriptor()?;
-        let limit = self.proxy.admission.limits.upstream_connect_timeout.get();
-        match self.proxy.app.dial_own(self.to, &[self.from.ip().to_canonical()], limit).await {
-            Ok(tcp) => Ok((tcp, descriptor)),
-            Err(error) => Err(StreamRefusal::new(error.code(), &error)),
         }
     }
 
@@ -296,19 +304,20 @@ impl PlaintextCall {
         (application, _descriptor): DialedApplication,
         access: &mut AccessLogEntry,
     ) -> Result<(), StreamRefusal> {
+        tracing::debug!("relaying the connection unchanged");
         access.mark_connected();
         let count = |side, bytes| match side {
             RelaySide::One => access.meter.add_from_mesh(bytes),
             RelaySide::Other => access.meter.add_to_mesh(bytes),
         };
-        let done = CloseCode::Done.reason();
+        let done = ReasonCode::Done;
         let ended = {
             let revoked = pin!(self.wait_revoked(access));
             tokio::select! {
                 biased;
                 refused = poll_when_woken(revoked) => Err(refused),
                 relayed = relay_plain(tcp, &application, count) => {
-                    Ok(if relayed.is_ok() { done } else { CloseCode::TcpReset.reason() })
+                    Ok(if relayed.is_ok() { done } else { ReasonCode::TcpReset })
                 }
                 () = access.meter.idle(self.idle_timeout()) => Ok(RelayEnd::Idle.reason()),
             }
@@ -321,10 +330,10 @@ impl PlaintextCall {
 
     /// Resolves when the policies deny the relayed connection. Records the first dry-run denial.
     async fn wait_revoked(&self, access: &AccessLogEntry) -> StreamRefusal {
-        let inbound = self.proxy.mesh.wait().await;
+        let call = self.to(self.proxy.mesh.wait().await);
         let recorded = Once::new();
-        wait_policy_refusal(inbound, |policy| {
-            let evaluated = self.policies(inbound).evaluate(policy, PortAccess::Opaque);
+        wait_policy_refusal(&call, |policy| {
+            let evaluated = CallPolicies::of(&call).evaluate(policy, PortAccess::Opaque);
             if let Ok(Some(denial)) = &evaluated {
                 recorded.call_once(|| access.record_dry_run_refusal(denial));
             }
@@ -342,6 +351,9 @@ async fn expect_request(
 ) -> Result<(), StreamRefusal> {
     match timeout(limit, sniff(tcp)).await {
         Ok(Ok(DetectedProtocol::Http)) => Ok(()),
-        _ => Err(refused),
+        detected => {
+            tracing::debug!(?detected, "the caller has sent no request");
+            Err(refused)
+        }
     }
 }

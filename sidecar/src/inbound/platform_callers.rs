@@ -76,7 +76,9 @@ impl PlatformCallers {
             Some(AddressAnswer::Caller(caller)) => !caller.is_pending,
             _ => false,
         };
-        drop(timeout_at(*asked_at + limit, answer.wait_for(is_final)).await);
+        if timeout_at(*asked_at + limit, answer.wait_for(is_final)).await.is_err() {
+            tracing::debug!(?limit, "the platform has not confirmed the client's address");
+        }
         if let Some(AddressAnswer::Caller(caller)) = answer.borrow().as_deref()
             && !caller.addresses.is_empty()
         {

@@ -3,8 +3,9 @@
 use super::InboundProxy;
 use crate::access_log::AccessLogEntry;
 use crate::local_response::denial_prefix;
-use crate::peer::PeerConnection;
+use crate::peer::StreamPeer;
 use crate::quic_stream::RelayStream;
+use causeway_model::ReasonCode;
 use causeway_policy::{AccessOutcome, RefuseReason};
 use causeway_transport::FrameError;
 use causeway_wire::data::{DataMessage, StreamAnswer, StreamHeader};
@@ -74,23 +75,24 @@ pub(super) async fn refuse_stream(
 }
 
 /// Logs why the acceptance of a stream could not be sent.
-pub(super) fn record_unsent_reply(peer: &PeerConnection, access: &mut AccessLogEntry) {
+pub(super) fn record_unsent_reply(peer: &StreamPeer, access: &mut AccessLogEntry) {
     match peer.local_close() {
         Some(close) => access.record_failure(close.code.reason(), &close.text),
-        None => {
-            access.record_failure("stream-closed", &"the peer closed the stream before the reply")
-        }
+        None => access.record_failure(
+            ReasonCode::StreamClosed,
+            &"the peer closed the stream before the reply",
+        ),
     }
 }
 /// The text sent to `peer` for `decision`. Peers in other clusters get no policy details.
 pub(super) fn denial_text(
     inbound: &InboundProxy,
-    peer: &PeerConnection,
+    peer: &StreamPeer,
     header: &StreamHeader,
     decision: &AccessOutcome,
 ) -> String {
     let own = inbound.membership.svid.current();
-    let caller = &peer.identity;
+    let caller = peer.identity();
     let domain = own.id().trust_domain();
     let cluster = inbound.metrics.cluster_names.get(domain);
     let cluster = cluster.map_or_else(|| domain.to_string(), |name| name.to_string());
@@ -110,12 +112,12 @@ pub(super) fn denial_text(
 pub(super) fn refuse_without_header(
     mut stream: RelayStream,
     first: Result<Result<DataMessage, FrameError>, Elapsed>,
-    peer: &PeerConnection,
+    peer: &StreamPeer,
     access: &mut AccessLogEntry,
 ) {
     match first {
         Ok(Ok(_)) => access.record_failure(
-            CloseCode::ProtocolViolation.reason(),
+            ReasonCode::ProtocolViolation,
             &"the stream did not begin with its header",
         ),
         Ok(Err(error)) => {
@@ -125,7 +127,7 @@ pub(super) fn refuse_without_header(
             };
         }
         Err(_) => access.record_failure(
-            "header-timeout",
+            ReasonCode::HeaderTimeout,
             &format!("no stream header within {HEADER_TIMEOUT:?}"),
         ),
     }

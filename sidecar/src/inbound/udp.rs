@@ -2,21 +2,20 @@
 //! authorization is revoked.
 
 use super::InboundProxy;
-use super::authorization::{authorize, wait_revoked};
+use super::authorization::{authorize_opaque, wait_revoked};
+use super::call::InboundCall;
 use super::refusal::{
     HEADER_TIMEOUT, StreamRefusal, record_unsent_reply, refuse_stream, send_reply, violation,
 };
 use crate::access_log::AccessLogEntry;
 use crate::metrics::{FlowCounters, TrafficDirection};
-use crate::peer::PeerConnection;
+use crate::peer::StreamPeer;
 use crate::quic_stream::RelayStream;
 use crate::relay::{CapsuleWriter, FlowContext, record_flow_end, relay_capsules};
 use crate::udp::{
     DATAGRAMS_PER_YIELD, FlowOutbox, FlowSink, FlowSlot, FlowSocket, FlowUplink, SentPayloads,
     with_scratch,
 };
-use causeway_model::PortKey;
-use causeway_policy::Operation;
 use causeway_transport::read_frame;
 use causeway_wire::CloseCode;
 use causeway_wire::data::{DataMessage, FlowStart, MAX_STREAM_HEADER, StreamAnswer, StreamHeader};
@@ -37,13 +36,14 @@ struct AdmittedFlow {
     socket: Arc<UdpSocket>,
     sink: Arc<FlowSink>,
     slot: FlowSlot,
+    uplink: FlowUplink,
     permits: [OwnedSemaphorePermit; 2],
 }
 
 /// Serves the flow whose stream began with `header`, until it ends.
 pub(super) async fn serve_flow(
     inbound: &InboundProxy,
-    peer: &PeerConnection,
+    peer: &StreamPeer,
     mut stream: RelayStream,
     header: &StreamHeader,
     access: &mut AccessLogEntry,
@@ -63,19 +63,14 @@ pub(super) async fn serve_flow(
     drop(flow.permits);
 }
 
-/// The operation to authorize. Datagrams are opaque.
-fn operation(header: &StreamHeader) -> Operation<'static> {
-    Operation::Opaque { port: PortKey::udp(header.port) }
-}
-
 async fn admit(
     inbound: &InboundProxy,
-    peer: &PeerConnection,
+    peer: &StreamPeer,
     stream: &mut RelayStream,
     header: &StreamHeader,
     access: &mut AccessLogEntry,
 ) -> Result<AdmittedFlow, StreamRefusal> {
-    authorize(inbound, peer, &header.service, &operation(header), access)?;
+    let sidecar = peer.sidecar().ok_or_else(|| violation(&"an ingress has no UDP flows"))?;
     let id = match timeout(HEADER_TIMEOUT, read_frame(stream.halves().1, MAX_STREAM_HEADER)).await {
         Ok(Ok(DataMessage::Flow(FlowStart { id }))) => id,
         Ok(Ok(_)) => {
@@ -84,6 +79,10 @@ async fn admit(
         Ok(Err(error)) => return Err(violation(&error)),
         Err(_) => return Err(violation(&format!("no flow id within {HEADER_TIMEOUT:?}"))),
     };
+    // after the last wait, because datagrams are delivered as soon as the flow has its slot
+    if let Some(denial) = authorize_opaque(&InboundCall::on_stream(inbound, peer, header))? {
+        access.record_dry_run_refusal(&denial);
+    }
     let overloaded = |detail: String| StreamRefusal::new(CloseCode::Overloaded, &detail);
     let flow = Arc::clone(&inbound.flows.permits).try_acquire_owned().map_err(|_| {
         overloaded(format!(
@@ -100,22 +99,22 @@ async fn admit(
     let counts = FlowCounters::new(inbound.metrics.udp.direction(TrafficDirection::Inbound));
     let sink = Arc::new(FlowSink::new(FlowSocket::Connected(Arc::clone(&socket)), counts));
     let taken = || violation(&format!("flow id {id} is already in use on this connection"));
-    let slot = peer.flows.claim(id, &sink).ok_or_else(taken)?;
-    Ok(AdmittedFlow { socket, sink, slot, permits: [flow, descriptor] })
+    let slot = sidecar.flows.claim(id, &sink).ok_or_else(taken)?;
+    let uplink = FlowUplink::new(&sidecar.connection, slot.id);
+    Ok(AdmittedFlow { socket, sink, slot, uplink, permits: [flow, descriptor] })
 }
 
 /// Relays an accepted flow.
 async fn relay_flow(
     inbound: &InboundProxy,
-    peer: &PeerConnection,
+    peer: &StreamPeer,
     stream: &mut RelayStream,
     header: &StreamHeader,
-    AdmittedFlow { socket, sink, slot, .. }: &AdmittedFlow,
+    AdmittedFlow { socket, sink, uplink, .. }: &AdmittedFlow,
     access: &mut AccessLogEntry,
 ) {
     let limits = &inbound.flows;
     let outbox = FlowOutbox::new(&inbound.flows.budget, SentPayloads::Discard);
-    let uplink = FlowUplink::new(&peer.connection, slot.id);
     let context = FlowContext {
         outbox: &outbox,
         sink,
@@ -125,21 +124,20 @@ async fn relay_flow(
     };
     // anything the application sends counts as a reply
     let has_replied = || sink.counts.datagrams()[0] > 0;
-    let operation = operation(header);
+    let call = InboundCall::on_stream(inbound, peer, header);
     let (code, detail) = tokio::select! {
+        biased;
+        refused = wait_revoked(&call) => (refused.code, refused.detail),
         end = relay_capsules(
             stream, CapsuleWriter::default(), &context
         ) => return record_flow_end(end, access, peer),
-        refused = wait_revoked(
-            inbound, peer, &header.service, operation.port()
-        ) => (refused.code, refused.detail),
         () = sink.gone(has_replied) => {
             (
                 CloseCode::UpstreamRefused,
                 "nothing is listening on the application's port".to_owned()
             )
         }
-        never = forward_replies(socket, sink, &uplink, &outbox) => match never {},
+        never = forward_replies(socket, sink, uplink, &outbox) => match never {},
     };
     access.record_failure(code.reason(), &detail);
     stream.abort(code);

@@ -8,6 +8,7 @@ use crate::config::{IngressProtocol, IngressSettings};
 use crate::routing::OutboundRoute;
 use arc_swap::ArcSwap;
 use causeway_http::{AppBody, HttpRefusal, is_grpc, sanitize_from_outside};
+use causeway_model::ReasonCode;
 use http::header::HOST;
 use http::uri::{Authority, Scheme};
 use http::{HeaderValue, Method, Request, Uri, Version};
@@ -43,7 +44,7 @@ impl IngressPort {
         let is_same = |name| hosts.find(name).is_some_and(|other| std::ptr::eq(other, target));
         if target.assigned.is_some() && !server_name.is_none_or(is_same) {
             let text = "this host has another listener, so it needs its own connection".to_owned();
-            return Err(HttpRefusal { reason: "misdirected", text });
+            return Err(HttpRefusal { reason: ReasonCode::Misdirected, text });
         }
         Ok(target.clone())
     }
@@ -63,7 +64,7 @@ impl HostTarget {
 
 fn no_route(host: &str) -> HttpRefusal {
     let text = format!("the ingress has no entry for the host \"{host:.100}\"");
-    HttpRefusal { reason: "no-route", text }
+    HttpRefusal { reason: ReasonCode::NoRoute, text }
 }
 
 /// A connection that carries HTTP.
@@ -108,7 +109,7 @@ impl IngressClient {
         let target = self.port.target(host, self.server_name.as_deref())?;
         if target.protocol == IngressProtocol::Passthrough {
             let text = "this host uses tls-passthrough, so it needs its own connection".to_owned();
-            return Err(HttpRefusal { reason: "misdirected", text });
+            return Err(HttpRefusal { reason: ReasonCode::Misdirected, text });
         }
         if target.assigned.as_ref().is_some_and(|assigned| assigned.table.is_none()) {
             return Err(no_route(host));
@@ -119,6 +120,7 @@ impl IngressClient {
             *request.body_mut() = UploadTimeout::wrap(std::mem::take(request.body_mut()), limit);
         }
         let from = if ip == self.peer.ip() { self.peer } else { SocketAddr::new(ip, 0) };
+        tracing::debug!(client = %from, service = %target.route, "the ingress admits a request");
         Ok(IngressRequest { target, from, permit })
     }
 }
@@ -166,7 +168,7 @@ fn is_host_and_port(authority: &Authority) -> bool {
 }
 
 fn bad_request(text: &str) -> HttpRefusal {
-    HttpRefusal { reason: "bad-request", text: text.to_owned() }
+    HttpRefusal { reason: ReasonCode::BadRequest, text: text.to_owned() }
 }
 
 #[cfg(test)]

@@ -25,9 +25,14 @@ impl ClientSocket {
     pub(crate) fn limit(tcp: &TcpStream, timeout: Duration) {
         // some emulated kernels lack these options
         let socket = SockRef::from(tcp);
-        let _ = socket.set_tcp_user_timeout(Some(timeout));
-        let _ = socket.set_tcp_notsent_lowat(MAX_UNSENT_BYTES);
-        let _ = socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE));
+        let results = [
+            socket.set_tcp_user_timeout(Some(timeout)),
+            socket.set_tcp_notsent_lowat(MAX_UNSENT_BYTES),
+            socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE)),
+        ];
+        for error in results.into_iter().filter_map(Result::err) {
+            tracing::debug!(%error, "cannot set a limit on the client's socket");
+        }
     }
 }
 

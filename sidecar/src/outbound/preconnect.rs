@@ -100,12 +100,6 @@ impl Preconnector {
         }
     }
 
-    /// Dials one of the nearest endpoints of `route`, or keeps its connection open.
-    pub(super) fn keep_open(&self, route: &OutboundRoute) {
-        let Some(view) = route.view.borrow().clone() else { return };
-        self.connect(self.picker.dialable(&view, route), route);
-    }
-
     fn connect_if_remote(&self, view: &ServiceView, route: &OutboundRoute) {
         let nearest = self.picker.dialable(view, route);
         if nearest.first().is_some_and(|first| !self.pool.is_local(first.target)) {

@@ -7,7 +7,7 @@ use crate::served_services::{ServedPorts, port_bindings};
 use causeway_control::{
     ControlClient, ControlStatus, RegistrationError, ServedPolicies, ServiceSubscription,
 };
-use causeway_model::{ClusterId, ServiceName, SpiffeId, WorkloadId};
+use causeway_model::{ClusterId, ServiceName, WorkloadId};
 use causeway_policy::{AccessRules, InboundPolicy};
 use causeway_runtime::{ReadyGuard, Tasks};
 use causeway_wire::control::ServiceAccess;
@@ -100,7 +100,6 @@ pub(super) fn policy(
     config: &SidecarConfig,
     control: &ControlClient,
     mut served: ServedPorts,
-    own_calls: Option<SpiffeId>,
     tasks: &Tasks,
 ) -> watch::Receiver<Arc<InboundPolicy>> {
     let own = control.cluster().trust_domain;
@@ -128,9 +127,7 @@ pub(super) fn policy(
         let active = specs.iter().filter(|spec| rules.contains_key(&spec.service));
         let application = port_bindings(&config, active, assigned.as_deref());
         Arc::new(
-            InboundPolicy::new(own.clone(), served, exports, rules)
-                .with_application(application)
-                .with_own_calls(own_calls.clone()),
+            InboundPolicy::new(own.clone(), served, exports, rules).with_application(application),
         )
     };
     let (sender, policy) = watch::channel(compile());

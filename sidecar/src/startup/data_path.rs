@@ -21,7 +21,7 @@ use crate::status::StatusMonitor;
 use crate::udp::FlowLimits;
 use causeway_control::ControlClient;
 use causeway_jwks::{JwksClient, JwksRefreshConfig, ServerTrust};
-use causeway_model::{PortKey, SpiffeId};
+use causeway_model::PortKey;
 use causeway_runtime::{Drain, Metrics, Readiness, Tasks};
 use causeway_transport::{Overlay, OverlayEndpoint};
 use futures_util::FutureExt;
@@ -72,8 +72,8 @@ impl DataPathBuilder<'_> {
         let outbound = self.outbound(&membership, spare.clone(), Arc::clone(&routing));
         let assigned =
             listeners.ingress.as_ref().filter(|ingress| ingress.settings.from_controller);
-        let own_calls = assigned.map(|_| self.control.svid().current().id().clone());
-        let inbound = self.inbound(&membership, app.clone(), &spare, &outbound, own_calls);
+
+        let inbound = self.inbound(&membership, app.clone(), &spare, &outbound);
         if let Some(ingress) = assigned {
             self.follow_controller(ingress, &discovery, &outbound, &inbound, runtime);
         }
@@ -147,9 +147,10 @@ impl DataPathBuilder<'_> {
         ingress: &BoundIngress,
         discovery: &Arc<ControlDiscovery>,
         outbound: &OutboundComponents,
-        inbound: &InboundProxy,
+        inbound: &Arc<InboundProxy>,
         runtime: &ListenerTasks,
     ) {
+        outbound.connections.attach_ingress(inbound.local_ingress());
         let app = inbound.app.clone();
         let follower = AssignedIngress {
             control: self.control.clone(),
@@ -208,7 +209,6 @@ impl DataPathBuilder<'_> {
         app: AppConnector,
         spare: &SpareWindows,
         outbound: &OutboundComponents,
-        own_calls: Option<SpiffeId>,
     ) -> Arc<InboundProxy> {
         let limits = self.config.limits.clone();
         let permits = || Arc::new(Semaphore::new(limits.max_connections as usize));
@@ -222,14 +222,9 @@ impl DataPathBuilder<'_> {
         );
         Arc::new(InboundProxy {
             membership: Arc::clone(membership),
-            policy: policy(
-                self.config,
-                self.control,
-                self.served.subscribe(),
-                own_calls,
-                self.tasks,
-            ),
+            policy: policy(self.config, self.control, self.served.subscribe(), self.tasks),
             authorizer: Arc::clone(&outbound.authorizer),
+            defaults: self.control.defaults(),
             end_users: EndUserVerifier::new(publishers),
             clients: ClientRateLimits::new(self.control.routes()),
             app,

@@ -3,6 +3,7 @@
 mod applications;
 mod cluster;
 mod forwarder;
+mod ingress;
 mod pairs;
 mod platform;
 mod port_policies;
@@ -10,6 +11,7 @@ mod port_policies;
 pub(super) use applications::{application, ask, echo, echo_on};
 pub(super) use cluster::Cluster;
 pub(super) use forwarder::Forwarder;
+pub(super) use ingress::Ingress;
 pub(super) use pairs::{
     Pair, RemotePair, pair, pair_configured, pair_limited, pair_of, pair_with, remote_pair,
 };
@@ -128,6 +130,7 @@ pub(super) struct Node {
     pub(super) exports: watch::Sender<Arc<InboundPolicy>>,
     pub(super) view: watch::Sender<Option<Arc<ServiceView>>>,
     pub(super) routes: watch::Sender<Arc<causeway_control::RouteCache>>,
+    pub(super) defaults: watch::Sender<causeway_model::Defaults>,
     others: Others,
     pub(super) trigger: DrainTrigger,
     pub(super) pool: PeerPool,
@@ -258,6 +261,7 @@ impl Setup<'_> {
         let workers = Arc::new(Workers::on(tokio::runtime::Handle::current(), tasks.token()));
         workers.set_active(config.workers.min.into()).unwrap();
         text.registry(|registry| workers.metrics().register(registry));
+        let defaults = watch::Sender::default();
         let routes = watch::Sender::default();
         let platform = platform::FakePlatform::new();
         let others = Others::default();
@@ -293,6 +297,7 @@ impl Setup<'_> {
             membership: Arc::clone(&membership),
             policy,
             authorizer,
+            defaults: defaults.subscribe(),
             end_users: EndUserVerifier::new(publishers),
             callers: Some(platform.callers(self.cluster.facts.id)),
             clients: ClientRateLimits::new(routes.subscribe()),
@@ -325,6 +330,7 @@ impl Setup<'_> {
             exports,
             view,
             routes,
+            defaults,
             others,
             trigger,
             pool,
@@ -527,7 +533,8 @@ impl Node {
         let outbound = Arc::clone(&self.outbound).proxy_connection(taken, route);
         let peer = self.pool.up(target).unwrap();
         let halves = peer.readers.flow_control().wrap(peer.connection.open_bi().await.unwrap());
-        let inbound = serve_stream(&self.inbound, &peer, halves);
+        let lease = peer.lease();
+        let inbound = serve_stream(&self.inbound, lease.peer(), halves);
         (size_of_val(&outbound), size_of_val(&inbound))
     }
 

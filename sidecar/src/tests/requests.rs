@@ -109,6 +109,7 @@ pub(super) async fn one(addr: SocketAddr) -> http1::SendRequest<Body> {
 
 pub(super) async fn two(addr: SocketAddr) -> http2::SendRequest<Body> {
     let tcp = TcpStream::connect(addr).await.unwrap();
+    tcp.set_nodelay(true).unwrap();
     let (sender, connection) =
         http2::handshake(TokioExecutor::new(), TokioIo::new(tcp)).await.unwrap();
     tokio::spawn(connection);

@@ -5,7 +5,7 @@ use causeway_model::{AccessMode, AccessPolicy, AccessTarget, PolicyName, PortKey
 use std::sync::Arc;
 
 /// A policy with an authorization server that applies to an operation.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ApplicableCheck {
     /// The policy's name.
     pub name: PolicyName,

@@ -41,7 +41,9 @@ pub(super) fn rule(
         None => any_of(rule.from.as_deref(), |entry| match_caller(entry, rule.action, caller)),
     };
     let to = || any_of(rule.to.as_deref(), |entry| match_operation(entry, operation));
-    let when = || rule.when.as_ref().map_or(Tristate::Yes, |when| holds(when, policy, operation));
+    let when = || {
+        rule.when.as_ref().map_or(Tristate::Yes, |when| holds(when, rule.action, policy, operation))
+    };
     all_of([&from, &to, &when])
 }
 
@@ -163,16 +165,21 @@ fn match_method(name: &MethodName, method: &Method) -> Tristate {
 
 fn holds(
     conditions: &AccessConditions,
+    action: AccessAction,
     policy: &PolicyName,
     operation: &Operation<'_>,
 ) -> Tristate {
     let Operation::Request { request, .. } = operation else { return Tristate::Maybe };
     let token_claims = request.claims_for(policy);
-    let claims =
-        conditions.claims().map(|(name, values)| match_claim(token_claims, name.as_str(), values));
-    let headers = conditions
-        .headers()
-        .map(|(name, values)| match_header(request.headers, name.as_str(), values));
+    let favourable = Tristate::from(action == AccessAction::Allow);
+    let claims = conditions.claims().map(|(name, values)| match request.pending {
+        Some(pending) if pending.contains_token() => favourable,
+        _ => match_claim(token_claims, name.as_str(), values),
+    });
+    let headers = conditions.headers().map(|(name, values)| match request.pending {
+        Some(pending) if pending.contains(name.as_str()) => favourable,
+        _ => match_header(request.headers, name.as_str(), values),
+    });
     Tristate::all(claims.chain(headers))
 }
 

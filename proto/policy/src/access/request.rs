@@ -1,6 +1,6 @@
 //! The operations that access policies evaluate.
 
-use super::Claims;
+use super::{Claims, PendingHeaders};
 use causeway_model::{PolicyName, PortKey, RequestPath, RequestPathError};
 use http::header::HOST;
 use http::uri::Authority;
@@ -72,6 +72,7 @@ pub struct AccessRequest<'a> {
     claims: &'a Claims,
     /// The policies that trust the token's issuer. `None` means all.
     trusting_policies: Option<&'a [PolicyName]>,
+    pub(super) pending: Option<&'a PendingHeaders<'a>>,
 }
 
 impl<'a> AccessRequest<'a> {
@@ -93,6 +94,7 @@ impl<'a> AccessRequest<'a> {
             headers,
             claims,
             trusting_policies: None,
+            pending: None,
         }
     }
 
@@ -102,6 +104,14 @@ impl<'a> AccessRequest<'a> {
     #[must_use]
     pub fn trusted_by(mut self, policies: &'a [PolicyName]) -> Self {
         self.trusting_policies = Some(policies);
+        self
+    }
+
+    /// Assumes the most favourable values for the `pending` headers. A denial is then final, but
+    /// an allowed request must be evaluated again with their real values.
+    #[must_use]
+    pub fn with_pending(mut self, pending: &'a PendingHeaders<'a>) -> Self {
+        self.pending = Some(pending);
         self
     }
 

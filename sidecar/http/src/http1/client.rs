@@ -4,7 +4,7 @@ use super::reader::{Http1Body, Http1Head, Http1Reader, parse_response};
 use super::writer::{self, Http1WriteError, Http1Writer};
 use super::{BodyFraming, Http1Tunnel, LINGER};
 use crate::AppBody;
-use crate::app_error::{AppError, Http1ParseError, SendRequestError};
+use crate::app_error::{AppError, Delivery, Http1ParseError, SendRequestError};
 use crate::head::is_tunnel;
 use crate::headers::content_length;
 use crate::interim::InterimResponses;
@@ -24,9 +24,15 @@ use std::net::Shutdown;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio::sync::{SetOnce, oneshot};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+/// How long an application may take from one step of closing a connection to the next: from its
+/// response to the shutdown, or from there to the close. It covers a few scheduler time slices.
+const CLOSE_DELAY: Duration = Duration::from_millis(25);
 
 /// A connection to an application, for one request at a time.
 #[derive(Debug)]
@@ -41,8 +47,10 @@ pub struct Http1Connection {
     response_done: Option<oneshot::Sender<()>>,
     /// Another request may follow.
     keep_alive: bool,
-    /// Whether it has already served a response.
-    used: bool,
+    /// The number of responses so far.
+    responses: u64,
+    /// When its first response ended, until there is a second one.
+    first_idle_at: Option<Instant>,
     guard: Arc<dyn Any + Send + Sync>,
 }
 
@@ -85,7 +93,8 @@ impl Http1Connection {
             request: Arc::default(),
             response_done: None,
             keep_alive: true,
-            used: false,
+            responses: 0,
+            first_idle_at: None,
             guard: Arc::new(guard),
         }
     }
@@ -96,6 +105,22 @@ impl Http1Connection {
         // Peek, because the runtime may not have noticed a close yet.
         self.reader.as_ref().is_some_and(|reader| reader.buffer.is_empty())
             && SockRef::from(&*self.tcp).peek(&mut [MaybeUninit::uninit()]).is_err_and(nothing)
+    }
+
+    /// Whether the application has accepted more than one request on it.
+    pub(crate) fn was_kept_alive(&self) -> bool {
+        self.responses > 1
+    }
+
+    /// Whether its first response has only just ended.
+    pub(crate) fn is_newly_idle(&self) -> bool {
+        self.first_idle_at.is_some_and(|at| at.elapsed() < CLOSE_DELAY)
+    }
+
+    /// Waits until it is no longer [newly idle](Self::is_newly_idle). Returns whether it is open.
+    pub(crate) async fn stays_open(&self) -> bool {
+        let Some(at) = self.first_idle_at else { return true };
+        timeout_at(at + CLOSE_DELAY, self.tcp.peek(&mut [0])).await.is_err() && self.is_idle()
     }
 
     /// Returns a handle that half-closes the connection after the next request.
@@ -120,6 +145,7 @@ impl Http1Connection {
             return false;
         }
         self.request.sent.wait().await;
+        self.first_idle_at = (self.responses == 1).then(Instant::now);
         !std::mem::take(&mut self.request).last.load(Relaxed)
     }
 
@@ -144,7 +170,11 @@ impl Http1Connection {
     {
         let Some(mut reader) = self.reader.take() else {
             let error = io::Error::from(ErrorKind::NotConnected).into();
-            return Err(SendRequestError { error, unprocessed: Some(request.into_body()) });
+            return Err(SendRequestError {
+                error,
+                delivery: Delivery::Unprocessed,
+                body: request.into_body(),
+            });
         };
         let method = request.method().clone();
         let mut sending = self.begin(request);
@@ -153,17 +183,17 @@ impl Http1Connection {
         let Http1Head { message, framing, keep_alive } = match response {
             Ok(head) => head,
             Err(error) => {
-                let unprocessed = self.used
-                    && !reader.mid_message
-                    && closed_before_request(&error, &self.tcp, sending.written);
-                return Err(SendRequestError {
-                    error,
-                    unprocessed: unprocessed.then_some(sending.body),
-                });
+                let delivery = match &error {
+                    AppError::Http1(cause) if !reader.mid_message => {
+                        Box::pin(self.delivery(cause.kind(), sent, sending.written)).await
+                    }
+                    _ => Delivery::Unknown,
+                };
+                return Err(SendRequestError { error, delivery, body: sending.body });
             }
         };
-        self.keep_alive = keep_alive && sent != SendProgress::Failed;
-        self.used = true;
+        self.keep_alive = keep_alive && matches!(sent, SendProgress::All | SendProgress::Partial);
+        self.responses += 1;
         if sent == SendProgress::Partial {
             self.send_in_background(sending);
         }
@@ -174,6 +204,32 @@ impl Http1Connection {
         let (return_reader, returned_reader) = oneshot::channel();
         self.returned_reader = Some(returned_reader);
         Ok(message.map(|()| Http1Body::new(reader, framing, return_reader).boxed()))
+    }
+
+    /// What has become of a request of which `written` bytes were sent, and whose connection ended
+    /// with `read_error` before any response.
+    async fn delivery(
+        &self,
+        read_error: ErrorKind,
+        sent: SendProgress,
+        written: usize,
+    ) -> Delivery {
+        if written == 0 {
+            return Delivery::Unprocessed;
+        }
+        // Only one operation reports a reset. Unlike a FIN, it does not acknowledge what was read.
+        if read_error == ErrorKind::ConnectionReset || sent == SendProgress::Reset {
+            return Delivery::ConnectionReset;
+        }
+        if read_error == ErrorKind::UnexpectedEof && closed_before_request(&self.tcp, written) {
+            return Delivery::Unprocessed;
+        }
+        // An application that shuts down before it closes sends the reset after a FIN.
+        let reset = timeout(CLOSE_DELAY, self.tcp.ready(Interest::ERROR));
+        if sent == SendProgress::Failed || self.responses > 0 && reset.await.is_ok() {
+            return Delivery::ConnectionReset;
+        }
+        Delivery::Unknown
     }
 
     /// Keeps sending the request during the response, and for up to [`LINGER`] after it.
@@ -254,7 +310,9 @@ fn framing(head: &mut request::Parts, body: &impl Body) -> BodyFraming {
 enum SendProgress {
     All,
     Partial,
-    /// Writing failed.
+    /// Writing found the connection reset.
+    Reset,
+    /// Writing failed otherwise.
     Failed,
 }
 
@@ -278,7 +336,10 @@ async fn exchange<B: Body<Data = Bytes> + Unpin>(
                     let _ = request.sent.set(());
                 }
                 // An application may respond and close before reading the whole request.
-                Err(Http1WriteError::Connection) => progress = SendProgress::Failed,
+                Err(Http1WriteError::Connection(ErrorKind::ConnectionReset)) => {
+                    progress = SendProgress::Reset;
+                }
+                Err(Http1WriteError::Connection(_)) => progress = SendProgress::Failed,
                 Err(Http1WriteError::Body(_) | Http1WriteError::Length) => return (
                     Err(AppError::RequestTruncated), SendProgress::Failed
                 ),
@@ -314,10 +375,8 @@ async fn read_response(
 
 /// Whether the application closed the connection before the request arrived: it acknowledged none
 /// of the `written` bytes.
-fn closed_before_request(error: &AppError, tcp: &TcpStream, written: usize) -> bool {
-    matches!(error, AppError::Http1(error) if error.kind() == ErrorKind::UnexpectedEof)
-        && written > 0
-        && unacknowledged::bytes(tcp) >= written
+fn closed_before_request(tcp: &TcpStream, written: usize) -> bool {
+    unacknowledged::bytes(tcp) >= written
 }
 
 #[cfg(test)]

@@ -18,7 +18,7 @@ const MAX_IO_SLICES: usize = 16;
 #[derive(Debug)]
 pub(super) enum Http1WriteError<E> {
     /// The connection failed.
-    Connection,
+    Connection(ErrorKind),
     /// The body returned an error.
     Body(E),
     /// The body does not match Content-Length.
@@ -102,7 +102,7 @@ impl<B: Body<Data = Bytes> + Unpin> Http1Writer<B> {
                 written = write_counted(&self.socket, &mut self.parts, &mut self.written),
                     if !self.parts.is_empty() =>
                 {
-                    written.map_err(|_| Http1WriteError::Connection)?;
+                    written.map_err(|error| Http1WriteError::Connection(error.kind()))?;
                     continue;
                 }
             };
@@ -117,7 +117,7 @@ impl<B: Body<Data = Bytes> + Unpin> Http1Writer<B> {
     async fn write(&mut self) -> Result<(), Http1WriteError<B::Error>> {
         write_counted(&self.socket, &mut self.parts, &mut self.written)
             .await
-            .map_err(|_| Http1WriteError::Connection)
+            .map_err(|error| Http1WriteError::Connection(error.kind()))
     }
 
     /// Queues the next frame of the body, or its end.

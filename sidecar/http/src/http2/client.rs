@@ -4,7 +4,7 @@ use super::body::Http2Body;
 use super::connection::Http2StreamPermit;
 use super::writer::{Http2WriteError, Http2Writer};
 use crate::AppBody;
-use crate::app_error::{AppError, SendRequestError};
+use crate::app_error::{AppError, Delivery, SendRequestError};
 use crate::interim::InterimResponses;
 use bytes::Bytes;
 use h2::client::ResponseFuture;
@@ -34,7 +34,8 @@ impl Http2StreamPermit {
         let ends = body.is_end_stream() && head.method != Method::CONNECT;
         let unsent = |error: h2::Error, body| SendRequestError {
             error: error.into(),
-            unprocessed: Some(body),
+            delivery: Delivery::Unprocessed,
+            body,
         };
         let sent = self.sender().ready().await;
         let sent =
@@ -54,10 +55,11 @@ impl Http2StreamPermit {
             Ok(response) => {
                 if !body_sent {
                     let permit = Arc::clone(self);
-                    tokio::spawn(async move {
+                    let upload = tokio::spawn(async move {
                         send_remaining_body(sending).await;
                         drop(permit);
                     });
+                    self.upload.get_or_init(|| upload.abort_handle());
                 }
                 let permit = Some(Arc::clone(self));
                 let (head, stream) = response.into_parts();
@@ -65,11 +67,12 @@ impl Http2StreamPermit {
                 Ok(Response::from_parts(head, body))
             }
             Err(error) => {
-                let unprocessed = is_unprocessed(&error);
+                let delivery =
+                    if is_unprocessed(&error) { Delivery::Unprocessed } else { Delivery::Unknown };
                 if matches!(&error, AppError::Http2(error) if error.is_go_away()) {
                     self.mark_closed();
                 }
-                Err(SendRequestError { error, unprocessed: unprocessed.then_some(sending.body) })
+                Err(SendRequestError { error, delivery, body: sending.body })
             }
         }
     }

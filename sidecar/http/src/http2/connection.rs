@@ -68,7 +68,11 @@ pub(crate) enum Http2ConnectError {
 
 /// A permit for one request on a connection, released on drop.
 #[derive(Debug)]
-pub struct Http2StreamPermit(Http2Connection);
+pub struct Http2StreamPermit {
+    connection: Http2Connection,
+    /// The task that sends the rest of the body after the response has begun.
+    pub(super) upload: std::sync::OnceLock<tokio::task::AbortHandle>,
+}
 
 impl Http2Connection {
     /// Starts HTTP/2 on `tcp`. `guard` is dropped when the connection closes.
@@ -112,7 +116,7 @@ impl Http2Connection {
         };
         let more = |open| (open < allowed).then_some(open + 1);
         self.shared.open.fetch_update(Relaxed, Relaxed, more).ok()?;
-        Some(Http2StreamPermit(self.clone()))
+        Some(Http2StreamPermit { connection: self.clone(), upload: Default::default() })
     }
 
     /// Whether it accepts no more requests.
@@ -175,19 +179,23 @@ async fn drive(
 
 impl Drop for Http2StreamPermit {
     fn drop(&mut self) {
-        let shared = &self.0.shared;
+        let shared = &self.connection.shared;
         *shared.last_used.lock() = Instant::now();
         shared.open.fetch_sub(1, Relaxed);
     }
 }
 
 impl Http2StreamPermit {
+    pub(crate) fn upload(&self) -> Option<tokio::task::AbortHandle> {
+        self.upload.get().cloned()
+    }
+
     pub(super) fn sender(&self) -> SendRequest<Bytes> {
-        self.0.sender.clone()
+        self.connection.sender.clone()
     }
 
     /// Stops using the connection for further requests.
     pub(super) fn mark_closed(&self) {
-        self.0.shared.set_state(Http2ConnectionState::Closed);
+        self.connection.shared.set_state(Http2ConnectionState::Closed);
     }
 }

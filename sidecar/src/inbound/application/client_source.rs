@@ -33,7 +33,12 @@ impl ClientSourceDialer {
         }
         let mut sources = sources.iter().map(IpAddr::to_canonical);
         let client = sources.find(|ip| ip.is_ipv4() == own.is_ipv4() && !ip.is_loopback())?;
-        connect_as(client, self.selector(own.ip())?, own.port()).await.ok()
+        connect_as(client, self.selector(own.ip())?, own.port())
+            .await
+            .inspect_err(|error| {
+                tracing::debug!(%client, %error, "cannot connect from the client's address");
+            })
+            .ok()
     }
 
     fn selector(&self, own: IpAddr) -> Option<SourceSelector> {

@@ -53,6 +53,7 @@ impl OutsideServers {
         if at.is_some()
             && connected.as_ref().ok().and_then(|tcp| tcp.peer_addr().ok()) != Some(first)
         {
+            tracing::debug!(addr = %first, "avoiding a server outside the mesh");
             self.ejected_until.lock().insert(first, Instant::now() + EJECTION_TIME);
         }
         connected
@@ -68,9 +69,12 @@ pub(super) async fn connect_any(addrs: Vec<SocketAddr>) -> io::Result<TcpStream>
         attempts.extend(untried.next().map(|addr| connect_to(addr, None)));
         match timeout(ATTEMPT_DELAY, attempts.next()).await {
             Ok(Some(Ok(tcp))) => return Ok(tcp),
-            Ok(Some(Err(error))) => last_error = error,
+            Ok(Some(Err(error))) => {
+                tracing::debug!(%error, "cannot connect to a server outside the mesh");
+                last_error = error;
+            }
             Ok(None) => return Err(last_error),
-            Err(_) => {}
+            Err(_) => tracing::trace!("no server has accepted the connection yet"),
         }
     }
 }

@@ -183,8 +183,10 @@ impl AppUpstream {
             other => return other,
         };
         for ip in &self.fallback_ips {
-            if let Ok(tcp) = connect_to(self.at(*ip), None).await {
-                return Ok(tcp);
+            let addr = self.at(*ip);
+            match connect_to(addr, None).await {
+                Ok(tcp) => return Ok(tcp),
+                Err(error) => tracing::debug!(%addr, %error, "cannot use a fallback address"),
             }
         }
         Err(self.hidden_error().unwrap_or(refused))

@@ -1,12 +1,14 @@
 //! Serves the HTTP requests of one plaintext connection.
 
-use super::exchange::PlaintextSession;
-use super::{DialedApplication, PlaintextCall};
+use super::PlaintextCall;
+use super::session::PlaintextSession;
 use crate::access_log::{AccessLogEntry, wait_unchanged};
 use crate::caller_exit::{DELIVERY_TIMEOUT, wait_caller_gone};
-use crate::outbound::{LATE_REQUEST_TIMEOUT, is_http2};
+use crate::first_bytes::is_http2;
+use crate::outbound::LATE_REQUEST_TIMEOUT;
 use crate::relay::reset_tcp;
 use causeway_http::{HEADER_TIMEOUT, Http2Limits, HttpRefusal, serve_http1, serve_http2};
+use causeway_model::ReasonCode;
 use socket2::SockRef;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -15,17 +17,17 @@ use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio::time::sleep;
 
-/// Serves requests until `tcp` closes, or a policy change denies one that is open. The first one
-/// uses `dialed`, if given. A refused caller's connection takes requests only for its `lifetime`.
+/// Serves requests until `tcp` closes, or a policy change denies one that is open. A refused
+/// caller's connection takes requests only for its `lifetime`.
 pub(super) async fn serve_requests(
     call: PlaintextCall,
     tcp: &Arc<TcpStream>,
-    dialed: Option<DialedApplication>,
     lifetime: Option<Duration>,
     access: &mut AccessLogEntry,
 ) {
     access.mark_http_connection();
-    let session = Arc::new(PlaintextSession::new(call, dialed, lifetime.is_some()));
+    let session = Arc::new(PlaintextSession::new(call, lifetime.is_some()));
+    let _requests = session.closed.drop_guard_ref();
     let lifetime = lifetime.unwrap_or(Duration::MAX);
     let stop = async {
         tokio::select! {
@@ -37,7 +39,7 @@ pub(super) async fn serve_requests(
     };
     tokio::select! {
         biased;
-        _ = session.revoked.wait() => reset_tcp(tcp),
+        () = session.closed.cancelled() => reset_tcp(tcp),
         invalid = serve(&session, tcp, stop) => {
             invalid.iter().for_each(|refusal| access.record_bad_request(refusal));
         }
@@ -55,23 +57,20 @@ async fn serve(
     if is_http2(tcp).await {
         return serve_streams(session, tcp, stop).await.err();
     }
-    let (tunnels, mut upgraded) = tokio::sync::mpsc::channel(1);
+
     let served = serve_http1(Arc::clone(tcp).into(), stop, |request, client| {
-        let upgrade = client.upgrade.map(|upgrade| (upgrade, tunnels.clone()));
-        Arc::clone(session).respond(request, client.interim, upgrade)
+        Arc::clone(session).respond(request, client.interim, client.upgrade)
     });
     let invalid = tokio::select! {
         biased;
         invalid = served => invalid,
         // this interest fires only on close, regardless of unread data
         never = session.half_close.forward(tcp.ready(Interest::PRIORITY)) => match never {},
-        () = wait_abandoned(tcp) => None,
+        () = wait_abandoned(tcp) => return None,
     };
-    if let Ok(tunnel) = upgraded.try_recv()
-        && tunnel.relay().await.is_none()
-    {
-        reset_tcp(tcp);
-    }
+    // the last request may have become a tunnel
+    session.requests.close();
+    session.requests.wait().await;
     invalid
 }
 
@@ -88,14 +87,14 @@ async fn serve_streams(
     tcp: &TcpStream,
     stop: impl Future<Output = ()>,
 ) -> Result<(), HttpRefusal> {
-    let overloaded = |text| HttpRefusal { reason: "overloaded", text };
-    let _descriptor = session.call.proxy.descriptor().map_err(|why| overloaded(why.detail))?;
+    let overloaded = |text| HttpRefusal { reason: ReasonCode::Overloaded, text };
+    let _descriptor = session.call.unmeshed.descriptor().map_err(|why| overloaded(why.detail))?;
     let io = SockRef::from(tcp).try_clone().and_then(|socket| TcpStream::from_std(socket.into()));
     let io = io.map_err(|error| overloaded(error.to_string()))?;
     let respond = |request, interim| Arc::clone(session).respond(request, interim, None);
     match serve_http2(io, Http2Limits::APPLICATION, stop, respond).await {
         Err(error) if error.is_library() => {
-            Err(HttpRefusal { reason: "bad-request", text: error.to_string() })
+            Err(HttpRefusal { reason: ReasonCode::BadRequest, text: error.to_string() })
         }
         _ => Ok(()),
     }
@@ -105,8 +104,7 @@ async fn serve_streams(
 async fn wait_idle(session: &Arc<PlaintextSession>) {
     loop {
         wait_unchanged(session.call.idle_timeout(), || session.begun.load(Relaxed)).await;
-        // each open request holds a reference
-        if Arc::strong_count(session) == 1 {
+        if session.requests.is_empty() {
             return;
         }
     }

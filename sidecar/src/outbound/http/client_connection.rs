@@ -5,12 +5,12 @@
 
 use crate::access_log::CallerExit;
 use crate::caller_exit::{BUFFERED_BYTES, DELIVERY_TIMEOUT, SHORT_DELIVERY, wait_caller_gone};
-use crate::peer::{PeerConnection, PeerTarget};
+use crate::peer::{PeerTarget, StreamPeer};
 use causeway_http::{PINNED_CONNECTION, RequestHead, binds_connection};
 use causeway_wire::data::{HalfClosed, PINNED_CONNECTIONS, StreamHeader, UnpinConnection};
 use parking_lot::Mutex;
 use std::pin::Pin;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
@@ -28,7 +28,7 @@ struct ClientConnectionShared {
 struct ClientConnectionState {
     is_half_closed: bool,
     /// The peer and QUIC stream of the open request, until it has been told of the half-close.
-    upstream: Option<(Arc<PeerConnection>, u64)>,
+    upstream: Option<(StreamPeer, u64)>,
     /// Whether that peer is too old to be told.
     is_unsupported: bool,
     /// When the open request has reached the application, if that is known.
@@ -42,14 +42,14 @@ struct ClientConnectionState {
 #[derive(Debug)]
 struct PinnedEndpoint {
     target: PeerTarget,
-    peer: Weak<PeerConnection>,
+    peer: StreamPeer,
     release: UnpinConnection,
 }
 
 impl PinnedEndpoint {
     fn unpin(self) {
-        if let Some(peer) = self.peer.upgrade().filter(|peer| peer.protocol >= PINNED_CONNECTIONS) {
-            peer.signal(self.release);
+        if self.peer.supports(PINNED_CONNECTIONS) {
+            self.peer.signal(self.release);
         }
     }
 }
@@ -101,15 +101,15 @@ impl ClientConnection {
     /// Records that the open request goes to `peer`. A half-close is signalled for `stream`.
     pub(super) fn set_upstream(
         &self,
-        peer: &Arc<PeerConnection>,
+        peer: &StreamPeer,
         header: &StreamHeader,
         stream: Option<u64>,
     ) {
         self.update(|state| {
-            state.upstream = stream.map(|stream| (Arc::clone(peer), stream));
+            state.upstream = stream.map(|stream| (peer.clone(), stream));
             let pinned = state.pin.map(|id| PinnedEndpoint {
-                target: PeerTarget::Endpoint(peer.cluster, peer.instance),
-                peer: Arc::downgrade(peer),
+                target: PeerTarget::Endpoint(peer.cluster(), peer.instance()),
+                peer: peer.clone(),
                 release: UnpinConnection { service: header.service.clone(), port: header.port, id },
             });
             let is_left = |old: &PinnedEndpoint| {

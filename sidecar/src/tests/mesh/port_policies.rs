@@ -23,8 +23,8 @@ pub(in crate::tests) struct Pod {
     /// Connections to this address are treated as captured on their way to the application.
     pub(in crate::tests) plain: SocketAddr,
     config: SidecarConfig,
-    cluster: Cluster,
-    _forwarder: Forwarder,
+    pub(in crate::tests) cluster: Cluster,
+    forwarder: Forwarder,
 }
 
 impl Pod {
@@ -54,10 +54,31 @@ impl Pod {
         let captured = Arc::clone(&proxy);
         tokio::spawn(async move {
             while let Ok((tcp, from)) = listener.accept().await {
+                tcp.set_nodelay(true).unwrap();
                 tokio::spawn(captured.serve(tcp, from, upstream));
             }
         });
-        Self { server, client, proxy, plain, config, cluster, _forwarder: forwarder }
+        Self { server, client, proxy, plain, config, cluster, forwarder }
+    }
+
+    /// Starts another sidecar in the cluster.
+    pub(in crate::tests) async fn neighbour(
+        &self,
+        instance: u64,
+        account: &str,
+        settings: &str,
+    ) -> Node {
+        let setup = Setup {
+            forwarder: &self.forwarder,
+            cluster: &self.cluster,
+            trusts: &[&self.cluster],
+            instance,
+            account,
+            upstream: None,
+            direct: false,
+            window: WINDOW,
+        };
+        setup.start_configured(settings, "").await
     }
 
     /// Gives `new.shop` one policy with these rules. `pay.shop` has none.

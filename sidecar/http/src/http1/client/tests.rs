@@ -24,9 +24,8 @@ async fn only_an_undelivered_request_may_be_resent() {
     }
     drop(application);
     tcp.write_all(b"ends").await.unwrap();
-    let end = AppError::Http1(ErrorKind::UnexpectedEof.into());
-    assert!(closed_before_request(&end, &tcp, 4), "a request that began with the last four bytes");
-    assert!(!closed_before_request(&end, &tcp, 10), "the application has read some of this one");
+    assert!(closed_before_request(&tcp, 4), "a request that began with the last four bytes");
+    assert!(!closed_before_request(&tcp, 10), "the application has read some of this one");
 }
 
 #[tokio::test]
@@ -45,7 +44,7 @@ async fn a_post_sent_after_the_close_is_returned_as_unprocessed() {
     drop(application);
     let request = Request::post("/").body(Full::new(Bytes::from("pay"))).unwrap();
     let unanswered = connection.send(request, &early).await.unwrap_err();
-    assert!(unanswered.unprocessed.is_some(), "{}", unanswered.error);
+    assert_eq!(unanswered.delivery, Delivery::Unprocessed, "{}", unanswered.error);
 }
 
 #[tokio::test]

@@ -61,4 +61,13 @@ fn the_policies_of_a_backend_without_a_sidecar_apply_also_after_a_gateway_restar
     wait_until(SOON, "the gateway takes the configuration", || configure(&edge));
     require_user(&edge, "bob");
     wait_until(SOON, "the change applies", || call(&edge, &token(&login)).contains(" 403 "));
+
+    require_user(&edge, "ann");
+    let rule = json!({ "rateLimit": { "requestsPerSecond": 1, "per": "client" } });
+    let limit = json!({ "parentRefs": [{ "name": "legacy.shop" }], "rules": [rule] });
+    edge.apply("Route", &limit.to_string());
+    wait_until(SOON, "the user is allowed", || call(&edge, &token(&login)).contains(" 200 "));
+    assert_has(&call(&edge, &token(&login)), &[" 200 "]);
+    crate::defaults::restart_with(&mut edge.iad.gateways[0], Some("0.3"));
+    wait_until(SOON, "the limit applies", || call(&edge, &token(&login)).contains(" 429 "));
 }

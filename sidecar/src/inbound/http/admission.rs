@@ -1,0 +1,241 @@
+//! Decides whether the application gets a request.
+//!
+//! 1. If it has authorization servers: refuse it if no answer of theirs could get it allowed, count
+//!    it toward the limits, ask them, and apply their headers.
+//! 2. Verify its token.
+//! 3. Evaluate the rules, and count it unless step 1 has.
+//!
+//! All steps use one version of the policy. If another one arrives before the request is sent, they
+//! are repeated. The request is counted only once, and its servers are only asked again if their
+//! policies have changed.
+
+use super::client_limits::count_request;
+use super::external_checks::{ExternalChecks, ask_server};
+use super::failure::RequestFailure;
+use crate::access_log::AccessLogEntry;
+use crate::inbound::authorization::{CallPolicies, PortAccess, wait_policy_refusal};
+use crate::inbound::call::InboundCall;
+use crate::inbound::end_user::{EndUser, RejectedToken};
+use crate::inbound::refusal::{StreamRefusal, violation};
+use crate::inbound::request::InboundRequest;
+use causeway_model::{AccessMode, Defaults, ServiceName};
+use causeway_policy::{InboundPolicy, PendingHeaders};
+use causeway_wire::CloseCode;
+use http::HeaderMap;
+use http::header::AUTHORIZATION;
+use std::sync::Arc;
+
+/// The decision on one request. It holds the request, so that nothing else can change it.
+pub(super) struct Admission<'a> {
+    call: &'a InboundCall<'a>,
+    request: &'a mut InboundRequest,
+    /// The version that the decision is based on.
+    policy: Arc<InboundPolicy>,
+    /// The checks that the request has passed.
+    checks: ExternalChecks,
+    /// Its headers before those checks.
+    callers_headers: Option<Box<HeaderMap>>,
+    is_counted: bool,
+    is_dry_run_reported: bool,
+}
+
+impl<'a> Admission<'a> {
+    pub(super) fn new(call: &'a InboundCall<'a>, request: &'a mut InboundRequest) -> Self {
+        Self {
+            call,
+            request,
+            policy: call.inbound.current_policy(),
+            checks: ExternalChecks::default(),
+            callers_headers: None,
+            is_counted: false,
+            is_dry_run_reported: false,
+        }
+    }
+
+    pub(super) fn request(&self) -> &InboundRequest {
+        self.request
+    }
+
+    /// Moves to the current policy. Returns whether that is another one, which must decide again.
+    pub(super) fn update_policy(&mut self) -> bool {
+        if Arc::ptr_eq(&self.call.inbound.policy.borrow(), &self.policy) {
+            return false;
+        }
+        tracing::debug!("the policy has changed before the request was sent");
+        self.policy = self.call.inbound.current_policy();
+        true
+    }
+
+    /// Succeeds if the current policy allows the request, as it is afterwards.
+    pub(super) async fn decide(
+        &mut self,
+        access: &mut AccessLogEntry,
+    ) -> Result<(), RequestFailure> {
+        while self.needs_preparation() {
+            Box::pin(self.prepare(access)).await?;
+            if !self.update_policy() {
+                break;
+            }
+        }
+        let verdict =
+            CallPolicies::of(self.call).admit(&self.policy, PortAccess::Request(self.request));
+        let denial = verdict.map_err(|refused| self.explain(refused))?;
+        if let Some(denial) = &denial
+            && !std::mem::replace(&mut self.is_dry_run_reported, true)
+        {
+            access.record_dry_run_refusal(denial);
+        }
+        self.normalize_path()?;
+        self.count(access)?;
+        tracing::debug!(dry_run_denies = denial.is_some(), "authorized");
+        Ok(())
+    }
+
+    /// Resolves when a later policy denies the request.
+    pub(super) fn revoked(&self) -> impl Future<Output = StreamRefusal> {
+        wait_policy_refusal(self.call, |policy| {
+            if Arc::ptr_eq(policy, &self.policy) {
+                return None;
+            }
+            CallPolicies::of(self.call).evaluate(policy, PortAccess::Request(self.request)).err()
+        })
+    }
+
+    fn needs_preparation(&self) -> bool {
+        self.policy.has_external_checks()
+            || self.callers_headers.is_some()
+            || self.policy.issuers().next().is_some()
+    }
+
+    /// The steps that may have to wait.
+    async fn prepare(&mut self, access: &mut AccessLogEntry) -> Result<(), RequestFailure> {
+        // a caller that may make no request must not cause token verification
+        CallPolicies::of(self.call).admit(&self.policy, PortAccess::Opening)?;
+        let checks = ExternalChecks::select(self.call, &self.policy, self.request);
+        if checks != self.checks {
+            Box::pin(self.run_checks(&checks, access)).await?;
+            self.checks = checks;
+        }
+        self.authenticate().await
+    }
+
+    async fn run_checks(
+        &mut self,
+        checks: &ExternalChecks,
+        access: &mut AccessLogEntry,
+    ) -> Result<(), RequestFailure> {
+        let headers = &mut self.request.head.headers;
+        match &self.callers_headers {
+            Some(original) => headers.clone_from(original),
+            None => self.callers_headers = Some(Box::new(headers.clone())),
+        }
+        // first, so that no server sees forged values, and none loses its own
+        checks.remove_unchecked_headers(headers);
+        let servers = checks.needed();
+        if servers.is_empty() {
+            return Ok(());
+        }
+        let pending = PendingHeaders(&servers);
+        if !pending.contains_token() {
+            self.authenticate().await?;
+        }
+        let unchecked = PortAccess::Unchecked(self.request, &pending);
+        CallPolicies::of(self.call)
+            .admit(&self.policy, unchecked)
+            .map_err(|refused| self.explain(refused))?;
+        self.normalize_path()?;
+        self.count(access)?;
+        for server in servers {
+            ask_server(self.call, server, self.request).await?;
+        }
+        Ok(())
+    }
+
+    /// Verifies the token for each service, since each trusts its own issuers.
+    async fn authenticate(&mut self) -> Result<(), RequestFailure> {
+        let mut services = Vec::new();
+        CallPolicies::of(self.call).for_each_service(&self.policy, |service, _, mode| {
+            if self.policy.reads_tokens(service) {
+                services.push((service.clone(), mode));
+            }
+        });
+        self.request.users.clear();
+        for (service, mode) in services {
+            match self.verify_token(&service, mode).await {
+                Ok(Some(user)) => {
+                    tracing::debug!(%service, "verified the token");
+                    self.request.users.push((service, user));
+                }
+                Ok(None) => tracing::debug!(%service, "the request has no end user"),
+                Err(why) => {
+                    tracing::debug!(%service, reason = %why.reason, ?mode, "rejected the token");
+                    if mode == AccessMode::Enforce {
+                        return Err(why.into());
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn verify_token(
+        &self,
+        service: &ServiceName,
+        mode: AccessMode,
+    ) -> Result<Option<Arc<EndUser>>, RejectedToken> {
+        let inbound = self.call.inbound;
+        let verifier = &inbound.end_users;
+        let InboundRequest { head, began, .. } = &*self.request;
+        if mode == AccessMode::DryRun {
+            // a dry run does not wait for keys
+            return verifier.verify(&self.policy, service, &head.headers, *began);
+        }
+        let verified = verifier.authenticate(&inbound.policy, service, &head.headers, *began).await;
+        let defaults = *inbound.defaults.borrow();
+        // With older defaults, a server may replace a valid token with one for the application.
+        if verified.is_err()
+            && defaults < Defaults::V0_3
+            && let Some(original) = &self.callers_headers
+            && original.get_all(AUTHORIZATION) != head.headers.get_all(AUTHORIZATION)
+            && let Ok(Some(user)) =
+                verifier.authenticate(&inbound.policy, service, original, *began).await
+        {
+            tracing::debug!(%service, "using the client's token, since the server's is rejected");
+            return Ok(Some(user));
+        }
+        verified
+    }
+
+    /// If enforced policies match on paths, everyone must see the path that they matched.
+    fn normalize_path(&mut self) -> Result<(), StreamRefusal> {
+        let mut reads_paths = false;
+        CallPolicies::of(self.call).for_each_service(&self.policy, |service, _, mode| {
+            reads_paths |= mode == AccessMode::Enforce && self.policy.reads_paths(service);
+        });
+        if !reads_paths {
+            return Ok(());
+        }
+        let Some(path) = self.request.for_rules(None).path().map(ToString::to_string) else {
+            return Ok(());
+        };
+        self.request.head.set_path(&path).map_err(|error| violation(&error))
+    }
+
+    fn count(&mut self, access: &mut AccessLogEntry) -> Result<(), RequestFailure> {
+        if std::mem::replace(&mut self.is_counted, true) {
+            return Ok(());
+        }
+        count_request(self.call, &self.policy, &mut self.request.head, access)
+    }
+
+    /// Adds to a denial that the path is ambiguous, if it is.
+    fn explain(&self, mut refused: StreamRefusal) -> StreamRefusal {
+        if refused.code == CloseCode::Denied
+            && let Some(why) = self.request.for_rules(None).path_error()
+        {
+            refused.detail = format!("{}; {why}", refused.detail);
+        }
+        tracing::debug!(cause = refused.detail, "denied");
+        refused
+    }
+}

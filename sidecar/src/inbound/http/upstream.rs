@@ -1,0 +1,206 @@
+//! Finds a connection to the application for a request, and decides what follows if it fails.
+
+use super::failure::RequestFailure;
+use crate::inbound::application::AppPoolKey;
+use crate::inbound::call::{InboundCall, InboundCaller};
+use crate::inbound::refusal::StreamRefusal;
+use crate::inbound::request::InboundRequest;
+use crate::inbound::unmeshed_caller::DialedApplication;
+use causeway_http::{
+    AppConnectionPool, AppHttpVersion, AppPoolError, AppSender, Delivery, ReplayBody, RequestHead,
+    SendRequestError, is_grpc,
+};
+use causeway_runtime::workers::current_worker;
+use causeway_wire::CloseCode;
+use http::Version;
+use std::net::SocketAddr;
+use std::time::Duration;
+use tokio::sync::SemaphorePermit;
+use tokio::time::timeout;
+
+/// Maximum sends of a request. The last one uses a new connection.
+const MAX_SEND_ATTEMPTS: u32 = 4;
+/// How long to wait for a connection to become reusable after its response was read.
+const POOL_RETURN_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The application, as the destination of one request.
+pub(super) struct Upstream<'a> {
+    call: &'a InboundCall<'a>,
+    pool: &'a AppConnectionPool<AppPoolKey>,
+    key: AppPoolKey,
+    outside_server: Option<SocketAddr>,
+    /// The number of sends that have failed.
+    failures: u32,
+    /// Whether the last connection had been idle.
+    is_reused: bool,
+    needs_new_connection: bool,
+    /// An unmeshed caller has a permit for its whole connection instead.
+    _permit: Option<SemaphorePermit<'a>>,
+}
+
+impl<'a> Upstream<'a> {
+    pub(super) fn select(
+        call: &'a InboundCall<'a>,
+        request: &InboundRequest,
+    ) -> Result<Self, StreamRefusal> {
+        let new = |pool, key| Self {
+            call,
+            pool,
+            key,
+            outside_server: None,
+            failures: 0,
+            is_reused: false,
+            needs_new_connection: false,
+            _permit: None,
+        };
+        let header = match call.caller {
+            InboundCaller::Meshed(_, header) | InboundCaller::Ingress(_, header) => header,
+            InboundCaller::Unmeshed(unmeshed) => {
+                return Ok(new(&unmeshed.pool, AppPoolKey::Pinned(unmeshed.to, 0)));
+            }
+        };
+        let permit = call.inbound.streams.try_acquire().map_err(|_| CloseCode::Overloaded)?;
+        let app = &call.inbound.app;
+        let own = app.addr(&header.service, header.port);
+        let outside_server = match own {
+            Some(_) => None,
+            None => app.pick_server(&header.service, header.port, request.pin.or(request.session)),
+        };
+        let addr = own.or(outside_server).ok_or(CloseCode::PortUnknown)?;
+        let key = match request.pin {
+            Some(id) if request.head.version != Version::HTTP_2 => AppPoolKey::Pinned(addr, id),
+            _ => AppPoolKey::Shared(addr, call.source_ips().first().copied(), current_worker()),
+        };
+        Ok(Self { outside_server, _permit: Some(permit), ..new(app.pool(), key) })
+    }
+
+    /// Whether other clients use the same connections.
+    pub(super) fn is_shared(&self) -> bool {
+        matches!(self.key, AppPoolKey::Shared(..))
+    }
+
+    /// Returns a connection, in the client's HTTP version if the application supports it.
+    pub(super) async fn connect(
+        &mut self,
+        head: &RequestHead,
+    ) -> Result<AppSender, RequestFailure> {
+        if head.version == Version::HTTP_2
+            && let Some(sender) = self.connect_http2(head).await?
+        {
+            return Ok(sender);
+        }
+        let pooled = if self.needs_new_connection {
+            None
+        } else if self.is_shared() && !is_repeatable(head) {
+            self.pool.take_settled(&self.key).await
+        } else {
+            self.pool.take(&self.key, AppHttpVersion::Http1)
+        };
+        if let Some(sender) = pooled {
+            return Ok(self.reuse(sender));
+        }
+        let (tcp, descriptor) = self.dial().await?;
+        Ok(self.pool.add_http1(tcp, descriptor))
+    }
+
+    /// Returns `None` if the request should use HTTP/1.1 instead.
+    async fn connect_http2(
+        &mut self,
+        head: &RequestHead,
+    ) -> Result<Option<AppSender>, RequestFailure> {
+        let may_downgrade =
+            !is_grpc(&head.headers) && !head.may_tunnel() && !self.call.is_unmeshed();
+        if may_downgrade && self.pool.is_http1_only(&self.key) {
+            return Ok(None);
+        }
+        if let Some(sender) = self.pooled_http2() {
+            return Ok(Some(sender));
+        }
+        let _connecting = self.pool.lock_connect(&self.key).await;
+        if let Some(sender) = self.pooled_http2() {
+            return Ok(Some(sender));
+        }
+        let (tcp, descriptor) = self.dial().await?;
+        match Box::pin(self.pool.add_http2(&self.key, tcp, descriptor)).await {
+            Err(error @ AppPoolError::OtherProtocol(_)) if may_downgrade => {
+                tracing::debug!(%error, "falling back to HTTP/1.1");
+                Ok(None)
+            }
+            added => Ok(Some(added?)),
+        }
+    }
+
+    fn pooled_http2(&mut self) -> Option<AppSender> {
+        if self.needs_new_connection {
+            return None;
+        }
+        let sender = self.pool.take(&self.key, AppHttpVersion::Http2)?;
+        Some(self.reuse(sender))
+    }
+
+    fn reuse(&mut self, sender: AppSender) -> AppSender {
+        let (AppPoolKey::Shared(addr, ..) | AppPoolKey::Pinned(addr, _)) = &self.key;
+        tracing::debug!(%addr, "using a pooled connection to the application");
+        self.is_reused = true;
+        sender
+    }
+
+    async fn dial(&mut self) -> Result<DialedApplication, StreamRefusal> {
+        if let InboundCaller::Unmeshed(unmeshed) = self.call.caller
+            && let Some(dialed) = unmeshed.dialed.lock().take()
+        {
+            // it has been idle since the caller connected
+            self.is_reused = true;
+            return Ok(dialed);
+        }
+        self.is_reused = false;
+        Box::pin(self.call.dial(self.outside_server)).await
+    }
+
+    /// Returns the body to send again after a `failed` send over `version`, if that is safe.
+    pub(super) fn prepare_resend<B>(
+        &mut self,
+        head: &RequestHead,
+        version: AppHttpVersion,
+        failed: SendRequestError<ReplayBody<B>>,
+    ) -> Result<ReplayBody<B>, RequestFailure> {
+        let SendRequestError { error, delivery, body } = failed;
+        let is_http1 = version == AppHttpVersion::Http1;
+        let may_resend = match delivery {
+            // an application that closes a new connection would close the next one too
+            Delivery::Unprocessed => self.is_reused || !is_http1,
+            Delivery::ConnectionReset | Delivery::Unknown => {
+                self.is_reused && is_repeatable(head) && error.reset().is_none()
+            }
+        };
+        self.failures += 1;
+        if may_resend
+            && self.failures < MAX_SEND_ATTEMPTS
+            && let Some(body) = body.rewind()
+        {
+            tracing::debug!(%error, ?delivery, "sending the request again");
+            // after an HTTP/2 connection closes, its requests share another instead of dialing one
+            // each
+            self.needs_new_connection =
+                is_http1 || error.reset().is_some() || self.failures + 1 >= MAX_SEND_ATTEMPTS;
+            return Ok(body);
+        }
+        tracing::debug!(%error, ?delivery, reused = self.is_reused, "cannot resend the request");
+        if is_http1 && self.is_reused && delivery != Delivery::Unknown {
+            return Err(RequestFailure::ConnectionClosing(error));
+        }
+        Err(error.into())
+    }
+
+    /// Returns a connection to the pool after its response.
+    pub(super) async fn release(&self, sender: AppSender) {
+        if timeout(POOL_RETURN_TIMEOUT, self.pool.release(&self.key, sender)).await.is_err() {
+            tracing::debug!("not reusing a connection that is still sending its request");
+        }
+    }
+}
+
+/// Whether a request is sent again even if the application may have processed it.
+fn is_repeatable(head: &RequestHead) -> bool {
+    head.empty && head.is_idempotent()
+}

@@ -1,0 +1,65 @@
+//! An inbound HTTP request. Policies judge the same head that the application gets.
+
+use super::end_user::EndUser;
+use super::refusal::{StreamRefusal, violation};
+use causeway_http::RequestHead;
+use causeway_model::ServiceName;
+use causeway_policy::{AccessRequest, Claims};
+use causeway_runtime::clock::unix_now;
+use http::Uri;
+use std::sync::Arc;
+
+/// The claims of a request without an end user.
+static NO_CLAIMS: Claims = Claims::new();
+
+/// A request without the headers that its caller may not set.
+pub(super) struct InboundRequest {
+    pub(super) head: RequestHead,
+    /// The original request target.
+    pub(super) target: Uri,
+    /// The end user, as verified for each service that reads tokens.
+    pub(super) users: Vec<(ServiceName, Arc<EndUser>)>,
+    /// Start time, in Unix seconds.
+    pub(super) began: u64,
+    /// The number of the client's connection, if that is pinned.
+    pub(super) pin: Option<u64>,
+    /// Its session at an ingress.
+    pub(super) session: Option<u64>,
+    /// The number of authorization checks that have led to it. It can only cause a refusal.
+    pub(super) auth_depth: u64,
+}
+
+impl InboundRequest {
+    pub(super) fn new(head: RequestHead) -> Result<Self, StreamRefusal> {
+        let target = head.target().map_err(|error| violation(&error))?;
+        Ok(Self {
+            head,
+            target,
+            users: Vec::new(),
+            began: unix_now(),
+            pin: None,
+            session: None,
+            auth_depth: 0,
+        })
+    }
+
+    pub(super) fn user_for(&self, service: &ServiceName) -> Option<&EndUser> {
+        self.users.iter().find(|(of, _)| of == service).map(|(_, user)| &**user)
+    }
+
+    /// The request of `user`, as access rules see it.
+    pub(super) fn for_rules<'a>(&'a self, user: Option<&'a EndUser>) -> AccessRequest<'a> {
+        let request = |claims| {
+            AccessRequest::new(&self.head.method, &self.target, &self.head.headers, claims)
+        };
+        match user {
+            Some(user) => request(&user.claims).trusted_by(&user.trusting_policies),
+            None => request(&NO_CLAIMS),
+        }
+    }
+
+    /// Whether the connections may become a tunnel. Over HTTP/2, tunneled bytes are a body.
+    pub(super) fn may_switch_protocol(&self) -> bool {
+        self.head.may_tunnel() && self.head.version != http::Version::HTTP_2
+    }
+}

@@ -1,0 +1,152 @@
+//! Takes a request from a stream of another sidecar, or of the ingress, to the HTTP pipeline.
+
+mod responder;
+
+use super::InboundProxy;
+use super::authorization::{CallPolicies, PortAccess};
+use super::call::InboundCall;
+use super::http::{HalfCloseForwarder, serve_request};
+use super::refusal::{HEADER_TIMEOUT, StreamRefusal, record_unsent_reply, violation};
+use super::request::InboundRequest;
+use crate::access_log::{AccessLogEntry, HttpLogFields};
+use crate::local_response::ErrorFormat;
+use crate::peer::StreamPeer;
+use crate::quic_stream::StreamHalves;
+use causeway_http::{
+    AUTH_DEPTH, HEDGED, IDENTITY, MeshBody, MessageReader, PINNED_CONNECTION, RequestHead, SESSION,
+    TunnelSource, sanitize_from_peer,
+};
+use causeway_policy::route::{DEADLINE_HEADER, set_deadline, set_time_left, time_left};
+use causeway_runtime::clock::since_epoch;
+use causeway_transport::{DataRecvStream, VarInt};
+use causeway_wire::data::{EarlyDataPolicy, StreamHeader};
+use responder::StreamResponder;
+use std::future::pending;
+use std::pin::pin;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until, timeout};
+
+/// Time allowed beyond the client's deadline, so that its more informative cancellation arrives
+/// first.
+const DEADLINE_SLACK: Duration = Duration::from_millis(100);
+
+/// Serves a stream whose header announces an HTTP request.
+pub(super) async fn serve_stream_request(
+    inbound: &InboundProxy,
+    peer: &StreamPeer,
+    (send, recv): StreamHalves,
+    header: &StreamHeader,
+    access: &mut AccessLogEntry,
+) {
+    access.convert_to_request();
+    let call = InboundCall::on_stream(inbound, peer, header);
+    let stream = VarInt::from(send.id()).into_inner();
+    let mut responder = StreamResponder::new(inbound, peer, header, send);
+    let mut reader = MessageReader::new(recv);
+    let mut client_gone = pin!(responder.writer.peer_stopped());
+    let read = tokio::select! {
+        biased;
+        read = read_request(&call, peer, &mut reader, access) => read,
+        () = &mut client_gone => return responder.abandon(access),
+    };
+    let (mut request, deadline) = match read {
+        Ok(read) => read,
+        Err(refused) => {
+            Box::pin(responder.fail(refused.into(), access)).await;
+            return responder.close().await;
+        }
+    };
+    let may_be_early = request.head.method.is_safe() || inbound.early_data == EarlyDataPolicy::All;
+    if !may_be_early && !peer.wait_handshake().await {
+        return record_unsent_reply(peer, access);
+    }
+    let (body, tunnel_source) = split_body(reader, &request, peer);
+    responder.tunnel_source = tunnel_source;
+    responder.format = ErrorFormat::for_request(&request.head.headers);
+    let received = body.bytes();
+    let half_close = HalfCloseForwarder::default();
+    tokio::select! {
+        biased;
+        served = serve_request(&call, &mut request, body, &mut responder, &half_close, access) => {
+            if let Err(failure) = served {
+                Box::pin(responder.fail(failure, access)).await;
+            }
+        }
+        never = half_close.forward(peer.half_closed().wait_for(stream)) => match never {},
+        () = client_gone => responder.abandon(access),
+        // a fallback in case the client's cancellation does not arrive
+        () = wait_until(deadline) => Box::pin(responder.deadline_exceeded(access)).await,
+    }
+    half_close.record(access);
+    access.meter.add_from_mesh(usize::try_from(received.load(Relaxed)).unwrap_or(usize::MAX));
+    responder.close().await;
+}
+
+/// Reads the request's head, and returns when this side ends the request. Reads nothing from a peer
+/// that may make no requests at all.
+async fn read_request(
+    call: &InboundCall<'_>,
+    peer: &StreamPeer,
+    reader: &mut MessageReader<DataRecvStream>,
+    access: &mut AccessLogEntry,
+) -> Result<(InboundRequest, Option<Instant>), StreamRefusal> {
+    CallPolicies::of(call).admit(&call.inbound.current_policy(), PortAccess::Opening)?;
+    let head = timeout(HEADER_TIMEOUT, reader.head::<RequestHead>()).await;
+    let head =
+        head.map_err(|_| violation(&format!("no request head within {HEADER_TIMEOUT:?}")))?;
+    let head = head.map_err(|error| violation(&error))?;
+    access.record_request(HttpLogFields::from_head(&head), &head.headers);
+    let mut request = InboundRequest::new(head)?;
+    let headers = &mut request.head.headers;
+    let now = since_epoch();
+    // an absolute deadline refers to another host's clock
+    headers.remove(DEADLINE_HEADER);
+    let caller_timeout = time_left(headers, now);
+    let number = |name| headers.get(name)?.to_str().ok()?.parse().ok();
+    request.pin = number(PINNED_CONNECTION);
+    request.session = number(SESSION);
+    request.auth_depth = number(AUTH_DEPTH).unwrap_or(0);
+    if let Some(wait) = access.wait() {
+        wait.timeout = caller_timeout;
+        wait.is_hedged = headers.contains_key(HEDGED);
+    }
+    // do not rely on the peer's header filtering; strip before any rule is evaluated
+    sanitize_from_peer(headers);
+    if let Some(identity) = peer.identity_header(call.inbound.membership.svid.current().id()) {
+        headers.insert(IDENTITY, identity);
+    }
+    let mut deadline = None;
+    if let Some(left) = caller_timeout {
+        set_time_left(headers, left);
+        set_deadline(headers, left, now);
+        if !request.head.may_tunnel() {
+            deadline = Instant::now().checked_add(left.saturating_add(DEADLINE_SLACK));
+        }
+    }
+    Ok((request, deadline))
+}
+
+/// Divides the rest of the stream into the request's body and the tunnel that may follow it.
+fn split_body(
+    reader: MessageReader<DataRecvStream>,
+    request: &InboundRequest,
+    peer: &StreamPeer,
+) -> (MeshBody<StreamPeer>, Option<TunnelSource>) {
+    let incoming = reader.body(&request.head.headers, request.head.empty);
+    if !request.may_switch_protocol() {
+        return (MeshBody::new(incoming, peer), None);
+    }
+    if request.head.body_first {
+        let (body, tunnel_source) = MeshBody::before_tunnel(incoming, peer);
+        return (body, Some(tunnel_source));
+    }
+    (MeshBody::empty(peer), Some(TunnelSource::Head(incoming)))
+}
+
+async fn wait_until(deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => sleep_until(deadline).await,
+        None => pending().await,
+    }
+}
