@@ -156,6 +156,7 @@ impl SidecarBuilder {
             ("--log-format", "json".to_owned()),
         ]
         .into_iter()
+        .filter(|(flag, _)| !self.flags.iter().any(|given| given == flag))
         .flat_map(|(flag, value)| [flag.to_owned(), value])
         .collect();
         args.splice(0..0, std::iter::once(command.to_owned()).chain(credential));
