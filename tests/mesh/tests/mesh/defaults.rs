@@ -8,7 +8,7 @@ apiVersion: causeway/v1
 kind: Route
 metadata: { name: per-client.shop }
 spec:
-  parentRefs: [{ name: pay.shop }, { name: cart.shop, from: [{ namespace: shop }] }]
+  parentRefs: [{ name: pay.shop }]
   rules: [{ rateLimit: { requestsPerSecond: 5, per: client } }]
 ---
 apiVersion: causeway/v1

@@ -44,8 +44,7 @@ fn services_with_client_limits(state: &GatewayState) -> BTreeSet<String> {
     let mut services = BTreeSet::new();
     for (_, record) in catalog.routes_after(None) {
         if record.route.rules.iter().any(RouteRule::has_per_client_limit) {
-            // `from` selects identities, which these callers lack
-            let parents = record.route.parent_refs.iter().filter(|parent| parent.from.is_empty());
+            let parents = record.route.parent_refs.iter();
             services.extend(parents.map(|parent| parent.name.to_string()));
         }
     }
