@@ -12,7 +12,8 @@ from .cluster import CONTROL_PLANE, NAME, NODES, ROOT, SCRIPT, WORK, kubectl
 from .gateways import SYSTEM, wait_for_mesh
 from .tasks import run
 
-PREVIOUS = "6088654"
+# The releases that have a chart, oldest first.
+RELEASES = ("6088654", "04950cd")
 CHART = "deploy/helm/causeway"
 # The setting for the whole mesh that the test `settings` looks for.
 MESH_CONFIG = "--set-literal=sidecar.config=inbound.loopback-ports = [7001]"
@@ -41,12 +42,12 @@ class Release:
         return Release(ROOT, Path(os.environ["CAUSEWAY_PROGRAMS"]).resolve(), (MESH_CONFIG,))
 
     @staticmethod
-    def previous() -> "Release":
-        sources, archive = WORK / PREVIOUS, WORK / f"{PREVIOUS}.tar"
+    def previous(commit: str) -> "Release":
+        sources, archive = WORK / commit, WORK / f"{commit}.tar"
         sources.mkdir(exist_ok=True)
-        run("git", "-C", ROOT, "archive", "-o", archive, PREVIOUS, CHART, "docs/kubernetes.md")
+        run("git", "-C", ROOT, "archive", "-o", archive, commit, CHART, "docs/kubernetes.md")
         run("tar", "-xf", archive, "-C", sources)
-        programs = run(ROOT / "tests/release", PREVIOUS, "causeway", "causeway-controller")
+        programs = run(ROOT / "tests/release", commit, "causeway", "causeway-controller")
         return Release(sources, Path(programs.strip()))
 
     @functools.cached_property

@@ -9,14 +9,14 @@ from collections.abc import Callable
 from harness.api import ApiError
 from harness.cluster import NAME, NODES, SCRIPT, api
 from harness.namespace import Namespace
-from harness.release import PREVIOUS, Release
+from harness.release import RELEASES, Release
 from harness.tasks import StepFailed, concurrently, run
 from harness.trial import LABEL, Trial
 
 from . import access, applications, network_policies, outages, pods, services
 from .disruptions import disruptions
 from .matrix import matrix
-from .upgrade import upgrade
+from .upgrade import upgrade, upgrade_oldest
 
 Test = Callable[[Trial], None]
 # These only affect their own namespaces. The longest ones come first.
@@ -48,8 +48,9 @@ EXCLUSIVE: list[Test] = [
     outages.large_backup,
     disruptions,
 ]
-# `upgrade` comes first, because the others can use the installation that it leaves.
-GROUPS: list[list[Test]] = [[upgrade], CONCURRENT, *([test] for test in EXCLUSIVE)]
+# These come first, because the others can use the installation that they leave.
+UPGRADES: list[list[Test]] = [[upgrade_oldest], [upgrade]]
+GROUPS: list[list[Test]] = [*UPGRADES, CONCURRENT, *([test] for test in EXCLUSIVE)]
 TESTS = {test.__name__: test for group in GROUPS for test in group}
 
 
@@ -64,7 +65,7 @@ def parse_arguments() -> argparse.Namespace:
     add("tests", nargs="*", metavar="TEST[/CASE]", help="default: all but disruptions")
     add("--keep", action="store_true", help="leave the cluster running")
     add("--keep-pods", action="store_true", help="also leave the pods of the last tests")
-    add("--previous", action="store_true", help=f"test release {PREVIOUS}, which fails most tests")
+    add("--previous", action="store_true", help=f"test {RELEASES[0]}, which fails most tests")
     add("--jobs", type=int, default=3, help="the number of concurrent tests (default: 3)")
     arguments = parser.parse_args()
     arguments.tests = arguments.tests or [name for name in TESTS if name != "disruptions"]
@@ -102,14 +103,14 @@ def run_test(name: str, release: Release, arguments: argparse.Namespace) -> Tria
 
 def run_group(names: list[str], release: Release, arguments: argparse.Namespace) -> list[Trial]:
     delete_namespaces(LABEL)
-    if names != ["upgrade"]:
+    if [TESTS[name] for name in names] not in UPGRADES:
         release.install()
     return concurrently(lambda name: run_test(name, release, arguments), names, arguments.jobs)
 
 
 def main() -> None:
     arguments, began = parse_arguments(), time.monotonic()
-    release = Release.previous() if arguments.previous else Release.current()
+    release = Release.previous(RELEASES[0]) if arguments.previous else Release.current()
     selected, trials = {it.split("/")[0] for it in arguments.tests}, []
     try:
         run("env", f"NODES={len(NODES)}", SCRIPT, "up", NAME)

@@ -1,10 +1,11 @@
-"""The upgrade from the previous release, and the switch to the production profile."""
+"""The upgrade from earlier releases, and the switch to the production profile and new defaults."""
 
+import dataclasses
 import time
 
 from harness.namespace import UNDER_LOAD, UNMESHED, Namespace
 from harness.pod import Pod, is_ready
-from harness.release import Release
+from harness.release import RELEASES, Release
 from harness.tasks import wait_for
 from harness.trial import Trial
 from harness.workload import ANONYMOUS, DENIED, load_results
@@ -40,7 +41,23 @@ def expect_dry_run(test: Trial, plain: Pod) -> None:
 
 def upgrade(test: Trial) -> None:
     """No call of an allowed client fails during `helm upgrade` and the switch of the profile."""
-    Release.previous().install()
+    upgrade_from(test, Release.previous(RELEASES[-1]), "--set=profile=default")
+
+
+def upgrade_oldest(test: Trial) -> None:
+    """The same for the first release with a chart, which has no profiles."""
+    upgrade_from(test, Release.previous(RELEASES[0]))
+
+
+def expect_defaults(test: Trial, value: str) -> None:
+    def is_used() -> bool:
+        return f"the cluster uses {value}" in test.release.causeway("check")
+
+    test.eventually(f"the cluster has the defaults {value}", is_used, True)
+
+
+def upgrade_from(test: Trial, previous: Release, *values: str) -> None:
+    dataclasses.replace(previous, values=values).install()
     test.release.load_image()
     ns = test.namespace()
     start_load(ns)
@@ -52,8 +69,10 @@ def upgrade(test: Trial) -> None:
         test.note(f"restarting {deployments}")
         ns.restart(*deployments)
     expect_dry_run(test, plain)
-    test.note("switching the profile on")
-    test.release.upgrade("--set=profile=production", *test.release.values)
+    expect_defaults(test, "0.2")
+    test.note("switching the profile and the new defaults on")
+    test.release.upgrade("--set=profile=production", "--set=defaults=0.3", *test.release.values)
+    expect_defaults(test, "0.3")
     test.release.mark_installed()
     test.note("restarting all")
     ns.restart("client", "orders", "catalog")

@@ -1,14 +1,16 @@
 //! Compatibility with the previous release: mixed clusters, upgrades, stored data and the user
 //! interface.
 //!
-//! `CAUSEWAY_PREVIOUS_RELEASE` names the binary of that release, and `.ci/slow releases` builds it.
-//! Without it, only the comparison with the recorded interface runs.
+//! `CAUSEWAY_PREVIOUS_RELEASE` names the binary of that release. `.ci/slow releases` runs the tests
+//! with each earlier release. Without it, only the comparison with the recorded interface runs.
 
 mod cluster_labels;
 mod company_ca;
+mod defaults;
 mod edges;
 mod evacuation;
 mod fixture;
+mod incarnations;
 mod interface;
 mod mixed;
 mod raft;
@@ -24,6 +26,18 @@ struct Release {
     name: &'static str,
     binary: PathBuf,
     mesh: Mesh,
+}
+
+impl Release {
+    /// Whether it is one of the two releases before format 4, which lack federations, evacuations,
+    /// egress policies, compression and the rotation of the seal key.
+    fn is_0_1(&self) -> bool {
+        is_0_1(&self.mesh)
+    }
+}
+
+fn is_0_1(mesh: &Mesh) -> bool {
+    mesh.ok(&["--version"]).starts_with("causeway 0.1.")
 }
 
 /// The previous release and the binary under test, in one mesh.

@@ -34,12 +34,20 @@ fn an_old_gateway_gets_no_key_that_it_cannot_use() {
         std::fs::write(&file, [&*issued.key, &issued.chain, &pki.root].concat()).unwrap();
         issued
     };
-    install(RSA);
+    let rsa = install(RSA);
     iad.set_binary(&new.binary);
     iad.add_at(loopback(), &[]);
-    iad.add_at(loopback(), &["--ca-certificate-file", &file]).process.wait_log("are not used");
-    mesh.run(&["ca", "rotate-seal-key", "--context", "iad-2"]).refused(&["member-too-old"]);
-    let issued = install(EC);
+    let with_files = iad.add_at(loopback(), &["--ca-certificate-file", &file]);
+    let rotate = || mesh.run(&["ca", "rotate-seal-key", "--context", "iad-2"]);
+    let issued = if old.is_0_1() {
+        with_files.process.wait_log("are not used");
+        rotate().refused(&["member-too-old"]);
+        install(EC)
+    } else {
+        pki.wait_signer("iad", &rsa);
+        rotate().ok();
+        rsa
+    };
     pki.wait_signer("iad", &issued);
     wait_until(SOON, "the old gateway signs with it", || {
         let identity = std::fs::read_to_string(iad.gateways[0].data_dir.join("identity.pem"));

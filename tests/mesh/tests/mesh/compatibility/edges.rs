@@ -33,7 +33,10 @@ fn old_sidecars_fail_closed() {
         run("delete", kind, &spec);
     }
     run("apply", "EgressPolicy", "allNamespaces: true");
+    // Release 0.2 knows the policy, but these sidecars capture no traffic.
+    let finding =
+        if old.is_0_1() { "ignores a.shop" } else { "does not enforce its egress policy" };
     wait_until(SOON, "the ignored policy is reported", || {
-        mesh.run(&["diagnose", "--context", "iad"]).stdout.contains("ignores a.shop")
+        mesh.run(&["diagnose", "--context", "iad"]).stdout.contains(finding)
     });
 }

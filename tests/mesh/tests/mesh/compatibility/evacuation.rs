@@ -9,6 +9,7 @@ fn old_callers_follow_an_evacuation() {
     let Some(Releases { old, new }) = Releases::find("old_callers_follow_an_evacuation") else {
         return;
     };
+    let lacks_ramps = old.is_0_1();
     let old = &old.mesh;
     let new = &new.mesh;
     let iad = new.cluster("iad").start();
@@ -25,7 +26,9 @@ fn old_callers_follow_an_evacuation() {
     assert_eq!(call_tcp(&open, 0).unwrap(), near.name());
 
     let warnings = run(new, "iad", "evacuate --zone AD-1 --ramp 1s --wait").stderr;
-    assert!(warnings.contains("cluster phx") && warnings.contains("3 sidecars"), "{warnings}");
+    for named in ["cluster phx", "3 sidecars"] {
+        assert_eq!(warnings.contains(named), lacks_ramps, "{warnings}");
+    }
     remote.wait_served_by(&far);
     assert_eq!(near.received(&local.next(60)), 0);
 

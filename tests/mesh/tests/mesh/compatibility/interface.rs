@@ -1,7 +1,8 @@
 //! Every command, flag, key, field, metric and exit code of the previous release still exists.
 //!
 //! [`collect`] describes the interface of a binary, one item per line. `interface/previous.txt` is
-//! its output for the previous release. `CAUSEWAY_RECORD_INTERFACE=1` rewrites that file.
+//! its output for the latest release, and includes that of the earlier ones.
+//! `CAUSEWAY_RECORD_INTERFACE=1` rewrites that file.
 
 mod offline;
 mod running;
@@ -53,5 +54,7 @@ fn the_recorded_interface_is_that_of_the_previous_release() {
         fs::write(RECORDED, lines.join("\n") + "\n").unwrap();
     }
     assert_includes(&recorded(), &actual, "not recorded");
-    assert_includes(&actual, &recorded(), "recorded, but not in the previous release");
+    if !old.is_0_1() {
+        assert_includes(&actual, &recorded(), "recorded, but not in the previous release");
+    }
 }

@@ -41,16 +41,25 @@ fn old_gateways_forward_long_transfers() {
 }
 
 #[test]
-fn an_old_client_gets_plain_transfers() {
-    if let Some(Releases { old, new }) = Releases::find("an_old_client_gets_plain_transfers") {
-        TransferPair::start([&new.mesh, &old.mesh, &new.mesh], true).assert_neither_is_used();
+fn an_old_client_gets_what_it_supports() {
+    if let Some(Releases { old, new }) = Releases::find("an_old_client_gets_what_it_supports") {
+        assert_transfers(&old, TransferPair::start([&new.mesh, &old.mesh, &new.mesh], true));
     }
 }
 
 #[test]
-fn an_old_server_gets_plain_transfers() {
-    if let Some(Releases { old, new }) = Releases::find("an_old_server_gets_plain_transfers") {
-        TransferPair::start([&new.mesh, &new.mesh, &old.mesh], false).assert_neither_is_used();
+fn an_old_server_gets_what_it_supports() {
+    if let Some(Releases { old, new }) = Releases::find("an_old_server_gets_what_it_supports") {
+        let pair = TransferPair::start([&new.mesh, &new.mesh, &old.mesh], !old.is_0_1());
+        assert_transfers(&old, pair);
+    }
+}
+
+fn assert_transfers(old: &Release, pair: TransferPair) {
+    if old.is_0_1() {
+        pair.assert_neither_is_used();
+    } else {
+        pair.assert_both_work();
     }
 }
 

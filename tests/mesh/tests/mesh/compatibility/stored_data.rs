@@ -25,6 +25,42 @@ const CATALOG: [&str; 11] = [
     "gateways",
 ];
 
+/// The commands that show what `release` can store.
+fn catalog_commands(release: &Release) -> Vec<&'static str> {
+    let mut commands = CATALOG.to_vec();
+    if !release.is_0_1() {
+        commands.extend([
+            "credential list",
+            "get federations",
+            "get egresspolicies",
+            "evacuations",
+        ]);
+    }
+    commands
+}
+
+/// Adds the records that release 0.2 can store, most of which need format 4.
+fn add_records_of_0_2(mesh: &Mesh) {
+    cli(mesh, "iad", "credential create ana --role operator");
+    cli(mesh, "iad", "ca rotate-seal-key");
+    cli(mesh, "iad", "federation create --label env=prod --existing-exports hold");
+    cli(mesh, "iad", "export idle.shop --selector env=prod");
+    cli(mesh, "iad", "evacuate --cluster phx --ramp 0s --no-rollback --wait");
+    let egress = json!({ "allow": [{ "hosts": ["api.example.com"], "ports": [443] }] });
+    let access = json!({
+        "service": "idle.shop",
+        "rules": [{ "action": "allow", "from": [{ "clusterSelector": "env=prod" }] }],
+    });
+    apply(
+        mesh,
+        "iad",
+        &[
+            document("EgressPolicy", "partners.shop", &egress),
+            document("AccessPolicy", "idle.shop", &access),
+        ],
+    );
+}
+
 /// Fields that describe running processes, not stored data.
 const VOLATILE: [&str; 13] = [
     "alive",
@@ -81,6 +117,9 @@ impl Populated {
 
         cli(mesh, "iad", "export pay.shop --to phx");
         cli(mesh, "iad", "link set phx --stale eject --eject-after 45s --merge shop --transit on");
+        if !release.is_0_1() {
+            add_records_of_0_2(mesh);
+        }
         cli(mesh, "iad", "link pause phx");
         cli(mesh, "iad", "token create --account revoked");
         let tokens = cli_json(mesh, "iad", "token list");
@@ -132,6 +171,8 @@ fn report(mesh: &Mesh, commands: &[&str]) -> Value {
 /// Lists the values of `old` that `new` lacks or has changed. `new` may have more fields.
 fn differences(path: &str, old: &Value, new: &Value) -> Vec<String> {
     match (old, new) {
+        // measurements, unlike the paths of a policy
+        _ if ["/link list/0/paths", "/link list/0/path_choice"].contains(&path) => Vec::new(),
         (Value::Object(old), Value::Object(_)) => old
             .iter()
             .filter(|(key, _)| path.is_empty() || !VOLATILE.contains(&key.as_str()))
@@ -160,7 +201,8 @@ fn data_and_state_directories_open_completely() {
         return;
     };
     let mut stored = Populated::by(&old);
-    let before = report(&old.mesh, &CATALOG);
+    let commands = catalog_commands(&old);
+    let before = report(&old.mesh, &commands);
     stored.stop_gateways();
 
     for gateway in &mut stored.iad.gateways {
@@ -173,7 +215,7 @@ fn data_and_state_directories_open_completely() {
         let gateways = cli_json(&new.mesh, "iad", "gateways");
         gateways.as_array().unwrap().iter().all(|gateway| gateway["name"].is_string())
     });
-    assert_same_catalog(&before, &new.mesh, &CATALOG);
+    assert_same_catalog(&before, &new.mesh, &commands);
 
     // neither sidecar can join again: the token is used up, and the service account is gone
     for sidecar in [&mut stored.client, &mut stored.server] {
@@ -211,7 +253,8 @@ fn a_snapshot_opens_completely() {
 /// `old` writes a backup, `restoring` restores it, and `new` runs the restored gateway.
 fn restore(old: &Release, restoring: &Release, new: &Release) {
     // a restored cluster has other gateways
-    let commands: Vec<&str> = CATALOG.into_iter().filter(|name| *name != "gateways").collect();
+    let mut commands = catalog_commands(old);
+    commands.retain(|name| *name != "gateways");
     let mut stored = Populated::by(old);
     let before = report(&old.mesh, &commands);
     let backup = old.mesh.path("iad.backup");

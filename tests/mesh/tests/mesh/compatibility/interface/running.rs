@@ -5,6 +5,7 @@ use super::Interface;
 use crate::admin::admin_request;
 use crate::attestation::apply_attestor;
 use crate::compatibility::fixture::{Backend, READ_COMMANDS, apply, cli, cli_json, document};
+use crate::compatibility::is_0_1;
 use crate::dns_names::DnsSidecar;
 use crate::kubernetes::Kubernetes;
 use causeway_test_mesh::{Cluster, Mesh, SOON, Scrape, Sidecar, wait_until};
@@ -48,8 +49,16 @@ pub(super) fn collect(mesh: &Mesh, interface: &mut Interface) {
     stock.wait_reachable(&near.sidecar);
     near.vip("stock.shop.mesh.");
     wait_until(SOON, "the link's paths are measured", || {
-        !cli_json(mesh, "iad", "link show phx")["gateways"][0]["loss_out"].is_null()
+        let link = cli_json(mesh, "iad", "link show phx");
+        !link["gateways"][0]["loss_out"].is_null() && link["paths"] != json!([])
     });
+    if !is_0_1(mesh) {
+        wait_until(SOON, "the periodic gauges are set", || {
+            let text = [iad.gateways[0].scrape().text(), near.sidecar.scrape().text()].concat();
+            let gauges = ["link_pair_mtu_bytes{", "path_mtu_bytes{", "gateway_rtt_seconds{"];
+            gauges.iter().all(|gauge| text.contains(gauge))
+        });
+    }
 
     add_output(mesh, interface);
     add_metrics(&iad.gateways[0].scrape(), "gateway", interface);
@@ -66,8 +75,10 @@ fn add_fields(value: &Value, path: &str, interface: &mut Interface) {
     }
     for (name, field) in value.as_object().into_iter().flatten() {
         let path = format!("{path}.{name}");
-        // the keys of `dropped` are data, and `offline` covers schemas
-        if name != "dropped" && name != "schema" {
+        // a link that was just made or changed may have no paths yet
+        let may_be_empty = name == "paths" && !path.starts_with("json link show");
+        // the keys of `dropped` and `names` are data, and `offline` covers schemas
+        if !may_be_empty && !["dropped", "names", "schema"].contains(&name.as_str()) {
             add_fields(field, &path, interface);
         }
         interface.insert(path);
