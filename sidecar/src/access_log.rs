@@ -390,6 +390,9 @@ impl AccessLogEntry {
 
     /// Records the response head from the endpoint or the application.
     pub(crate) fn record_response(&mut self, status: StatusCode, headers: &HeaderMap) {
+        if is_debug_enabled() {
+            self.debug_response(status, headers);
+        }
         if let Some(http) = &mut self.http {
             http.read_response(status, headers);
             http.response_time = Some(self.started.elapsed());
@@ -397,9 +400,6 @@ impl AccessLogEntry {
             let may_be_endless =
                 length.is_none() && timeout.is_none() && http.peer_refusal.is_none();
             self.meter.pick.iter().for_each(|pick| pick.record_head(may_be_endless));
-        }
-        if is_debug_enabled() {
-            self.debug_response();
         }
     }
 

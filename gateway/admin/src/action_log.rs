@@ -103,6 +103,7 @@ async fn store(replica: &ClusterReplica, action: &PendingAction) {
                 return;
             }
             if let Err(ProposeError::Refused(_)) = replica.registry.propose(command.clone()).await {
+                tracing::debug!("stored an audit entry, as a proposal that is meant to fail");
                 is_stored = true;
                 continue;
             }

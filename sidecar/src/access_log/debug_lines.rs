@@ -2,12 +2,13 @@
 //!
 //! The span has the trace ID, which both sidecars and their access log lines share.
 
-use super::{AccessLogEntry, AttemptRole, HttpLogFields};
+use super::{AccessLogEntry, AttemptRole, HttpLogFields, grpc_status};
 use crate::metrics::TrafficDirection;
 use causeway_otlp::TraceId;
 use causeway_runtime::log_span;
 use causeway_runtime::logs::enter_span;
 use causeway_telemetry::FailureReason;
+use http::{HeaderMap, StatusCode};
 use std::time::Duration;
 use tracing::Span;
 
@@ -42,12 +43,16 @@ impl AccessLogEntry {
     }
 
     #[cold]
-    pub(super) fn debug_response(&self) {
+    pub(super) fn debug_response(&self, status: StatusCode, headers: &HeaderMap) {
         let Some(http) = &self.http else { return };
+        // the head of a routed request's last attempt is recorded again when it is relayed
+        if http.response_time > http.sent_after {
+            return;
+        }
         let _span = enter_span(&self.log_span());
         tracing::debug!(
-            status = http.status_code(),
-            grpc_status = http.grpc_status,
+            status = status.as_u16(),
+            grpc_status = grpc_status(headers),
             "received the response head"
         );
     }
