@@ -49,8 +49,7 @@ fn destroy(cluster: &mut Cluster) {
 fn a_host_with_its_old_state_enforces_the_policies_of_a_rebuilt_cluster() {
     let mesh = Mesh::new("rebuilt");
     let Some(pki) = Pki::new(&mesh) else { return };
-    let cluster = pki.cluster("iad", &pki.intermediate("iad", EC));
-    let mut iad = cluster.flag("--trust-domain", "iad.mesh").start();
+    let mut iad = pki.cluster("iad", &pki.intermediate("iad", EC)).start();
     // The rebuilt registry will not reach this revision.
     for _ in 0..30 {
         mesh.ok(&["token", "create", "--context", "iad"]);

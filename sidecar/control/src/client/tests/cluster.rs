@@ -42,7 +42,8 @@ impl Log {
 
     /// The revision at which `kind` got the value that it has at `revision`.
     pub(super) fn changed_at(&self, kind: Kind, revision: u64) -> u64 {
-        let is_same = |earlier: &u64| self.value(kind, *earlier) == self.value(kind, revision);
+        let value = self.value(kind, revision);
+        let is_same = |earlier: &u64| self.value(kind, *earlier) == value;
         (self.first()..=revision).rev().take_while(is_same).last().unwrap()
     }
 }

@@ -13,7 +13,8 @@ use causeway_wire::control::{Gateways, INCARNATIONS, Registered, RoutesKnown};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-const HISTORIES: u64 = 60;
+const RANDOM_HISTORIES: usize = 16;
+const MAX_FIXED_HISTORIES: u64 = 200;
 const STEPS: usize = 400;
 
 /// Situations that the histories must contain.
@@ -457,9 +458,20 @@ async fn configuration_never_goes_backwards_and_ends_at_the_registrys_state() {
     if let Ok(seed) = std::env::var("CAUSEWAY_SEED") {
         return drop(run(seed.parse().unwrap()));
     }
-    // fixed seeds guarantee the coverage, and the others keep searching
-    let seeds = (0..HISTORIES).chain(rand::random::<[u64; 10]>());
-    let reached: BTreeSet<Reached> = seeds.flat_map(run).collect();
+    // random seeds keep searching, and fixed ones complete the coverage
+    let mut missing = expected_situations();
+    let random = rand::random::<[u64; RANDOM_HISTORIES]>();
+    for (count, seed) in (1..).zip(random.into_iter().chain(0..MAX_FIXED_HISTORIES)) {
+        let reached = run(seed);
+        missing.retain(|situation| !reached.contains(situation));
+        if missing.is_empty() && count >= RANDOM_HISTORIES {
+            break;
+        }
+    }
+    assert_eq!(missing, [], "never reached");
+}
+
+fn expected_situations() -> Vec<Reached> {
     let mut expected = vec![
         Reached::SurvivorRefusedAtStart,
         Reached::SurvivorRefusedWhileRunning,
@@ -484,6 +496,5 @@ async fn configuration_never_goes_backwards_and_ends_at_the_registrys_state() {
             expected.push(Reached::OlderValueAfterRestart(kind));
         }
     }
-    expected.retain(|situation| !reached.contains(situation));
-    assert_eq!(expected, [], "never reached");
+    expected
 }
