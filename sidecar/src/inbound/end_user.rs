@@ -9,7 +9,7 @@ mod trusted_issuers;
 use causeway_jwks::{JwksClient, JwksGeneration, JwksSubscription};
 use causeway_jwt::JwtError;
 use causeway_model::{
-    IssuerKeys, JwksUri, KeyLocation, KeySource, PolicyName, ServiceName, TokenIssuer,
+    IssuerKeys, JwksUri, KeyLocation, KeySource, PolicyName, ReasonCode, ServiceName, TokenIssuer,
 };
 use causeway_policy::{Claims, InboundPolicy};
 use http::header::AUTHORIZATION;
@@ -37,7 +37,7 @@ pub(super) struct EndUser {
 /// A token that failed verification.
 pub(super) struct RejectedToken {
     /// The stable reason, sent to the client.
-    pub(super) reason: &'static str,
+    pub(super) reason: ReasonCode,
     /// Details for the operator.
     pub(super) detail: String,
     /// Waits for a pending refresh of the issuer's keys, and returns whether new keys arrived.
@@ -46,11 +46,8 @@ pub(super) struct RejectedToken {
 
 type KeyRefresh = Pin<Box<dyn Future<Output = bool> + Send>>;
 
-/// The [reason](RejectedToken::reason) while an issuer's keys have not been fetched.
-const NO_KEYS: &str = "no-issuer-keys";
-
 impl RejectedToken {
-    fn new(reason: &'static str, detail: String) -> Self {
+    fn new(reason: ReasonCode, detail: String) -> Self {
         Self { reason, detail, key_refresh: None }
     }
 
@@ -58,8 +55,8 @@ impl RejectedToken {
     /// that verified the signature wins, then a set that is not fetched yet, then any other.
     fn merge(self, later: Self) -> Self {
         let weight = |why: &Self| match why.reason {
-            "other-audience" | "expired" | "not-yet-valid" => 2,
-            NO_KEYS => 1,
+            ReasonCode::OtherAudience | ReasonCode::Expired | ReasonCode::NotYetValid => 2,
+            ReasonCode::NoIssuerKeys => 1,
             _ => 0,
         };
         let (why, other) =
@@ -75,13 +72,15 @@ impl RejectedToken {
     }
 
     /// The reason and text for the response to the client.
-    pub(super) fn client_error(&self) -> (&'static str, String) {
+    pub(super) fn client_error(&self) -> (ReasonCode, String) {
         match self.reason {
-            NO_KEYS => (
-                "issuer-unavailable",
+            ReasonCode::NoIssuerKeys => (
+                ReasonCode::IssuerUnavailable,
                 "the keys of the end user's token issuer are not available".to_owned(),
             ),
-            reason => ("invalid-token", format!("the end user's token is invalid: {reason}")),
+            reason => {
+                (ReasonCode::InvalidToken, format!("the end user's token is invalid: {reason}"))
+            }
         }
     }
 }
@@ -271,7 +270,7 @@ fn token_for<'a>(
 /// The token is not UTF-8, or there is a second `Authorization` header that the application might
 /// use instead.
 fn bearer(headers: &HeaderMap) -> Result<Option<&str>, RejectedToken> {
-    let invalid = |detail: &str| RejectedToken::new("no-token", detail.to_owned());
+    let invalid = |detail: &str| RejectedToken::new(ReasonCode::NoToken, detail.to_owned());
     let all: Vec<Option<&[u8]>> = headers.get_all(AUTHORIZATION).iter().map(token).collect();
     match all[..] {
         [Some(token)] => str::from_utf8(token)

@@ -2,6 +2,7 @@
 
 use crate::config::IngressSettings;
 use causeway_http::HttpRefusal;
+use causeway_model::ReasonCode;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -58,12 +59,12 @@ impl ClientQuota {
         let mut used = self.used.lock();
         if used.total >= total {
             let text = format!("the ingress has {total} {what}, which is its max-requests");
-            return Err(HttpRefusal { reason: "overloaded", text });
+            return Err(HttpRefusal { reason: ReasonCode::Overloaded, text });
         }
         let count = used.by_client.entry(client).or_default();
         if *count >= per_client {
             let text = format!("{client} has {per_client} {what}, which is max-per-client");
-            return Err(HttpRefusal { reason: causeway_http::RATE_LIMITED, text });
+            return Err(HttpRefusal { reason: ReasonCode::RateLimited, text });
         }
         *count += 1;
         used.total += 1;
@@ -95,7 +96,8 @@ mod tests {
         let quota = IngressLimits::new(&settings).requests;
         let clients = ["fd00::1", "fd00::2", "10.0.0.1", "::ffff:10.0.0.1", "fd01::1", "10.0.0.2"];
         let permits = clients.map(|ip| quota.acquire(ip.parse().unwrap()));
-        let reasons = permits.map(|permit| permit.err().map_or("", |refusal| refusal.reason));
+        let reasons =
+            permits.map(|permit| permit.err().map_or("", |refusal| refusal.reason.as_str()));
         assert_eq!(reasons, ["", "rate-limited", "", "rate-limited", "", "overloaded"]);
         let used = quota.used.lock();
         assert_eq!((used.total, used.by_client.len()), (0, 0));

@@ -54,7 +54,7 @@ fn believers(
     authorization: &str,
 ) -> Result<Vec<String>, &'static str> {
     let user = users().verify(policy, &service(), &fields(&[authorization]), NOW);
-    let user = user.map_err(|why| why.reason)?;
+    let user = user.map_err(|why| why.reason.as_str())?;
     Ok(user.iter().flat_map(|user| &user.trusting_policies).map(ToString::to_string).collect())
 }
 
@@ -104,7 +104,7 @@ async fn no_token_means_no_user_and_an_invalid_one_is_refused() {
     ];
     for (authorizations, expected) in rows {
         let found = users().verify(&policy, &service(), &fields(authorizations), NOW);
-        let found = found.map(|user| user.is_some()).map_err(|why| why.reason);
+        let found = found.map(|user| user.is_some()).map_err(|why| why.reason.as_str());
         assert_eq!(found, *expected, "{authorizations:?}");
     }
 }
@@ -153,7 +153,10 @@ async fn cached_tokens_are_dropped_on_expiry_and_policy_change() {
     let fields = fields(&[&format!("Bearer {}", ann.token(NOW + 60, &json!({})))]);
     let users = users();
     let ask = |policy, now| {
-        users.verify(policy, &service(), &fields, now).map(Option::unwrap).map_err(|why| why.reason)
+        users
+            .verify(policy, &service(), &fields, now)
+            .map(Option::unwrap)
+            .map_err(|why| why.reason.as_str())
     };
     let once = ask(&first, NOW).unwrap();
     assert!(Arc::ptr_eq(&once, &ask(&first, NOW + 1).unwrap()), "it is remembered");
@@ -179,7 +182,7 @@ async fn arrives(
     let (_tell, policy) = watch::channel(Arc::clone(policy));
     let found =
         users.authenticate(&policy, &service(), &fields(&[&format!("Bearer {token}")]), NOW).await;
-    found.map(|user| user.unwrap().claims["sub"].clone()).map_err(|why| why.reason)
+    found.map(|user| user.unwrap().claims["sub"].clone()).map_err(|why| why.reason.as_str())
 }
 
 /// Waits until no issuer is in its fetch cooldown.
@@ -262,7 +265,7 @@ async fn a_withdrawn_key_rejects_new_requests_but_not_open_ones() {
 
     let still = |policy: &Arc<InboundPolicy>| {
         let user = users.reverify(policy, &service(), &request, Some(&user), NOW);
-        user.map(|user| user.unwrap().trusting_policies.len()).map_err(|why| why.reason)
+        user.map(|user| user.unwrap().trusting_policies.len()).map_err(|why| why.reason.as_str())
     };
     assert_eq!(
         still(&policy(&[("enforce", json!([issuer])), ("enforce", json!([issuer]))])),
@@ -298,7 +301,7 @@ async fn tokens_need_fetched_keys_which_outlive_the_issuer() {
     let policy = policy(&[("enforce", json!([login.named()]))]);
     let token = ann.token(NOW + 60, &json!({ "sub": "ann" }));
     let refused = arrives(&users, &policy, &token).await;
-    assert_eq!(refused, Err(NO_KEYS));
+    assert_eq!(refused, Err("no-issuer-keys"));
 
     login.say("200 OK", &keys(&[&ann]).to_string());
     let comes = async {
@@ -330,7 +333,7 @@ async fn a_token_waits_for_a_pending_fetch_despite_inline_keys() {
         assert_eq!(arrives(&users, &policy(&policies), &token).await, Ok(vec!["ann".to_owned()]));
         login.say("500 No", "");
         let users = asking(Some(login.ca_file()), PACE);
-        assert_eq!(arrives(&users, &policy(&policies), &token).await, Err(NO_KEYS));
+        assert_eq!(arrives(&users, &policy(&policies), &token).await, Err("no-issuer-keys"));
         // This token is refused for its expiry, not for missing keys.
         let over = old.token(NOW - 600, &json!({ "sub": "ann" }));
         assert_eq!(arrives(&users, &policy(&policies), &over).await, Err("expired"));

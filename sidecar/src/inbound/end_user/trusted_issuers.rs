@@ -1,10 +1,10 @@
 //! The token issuers that a service's access policies trust, with their keys.
 
-use super::{EndUser, NO_KEYS, RejectedToken};
+use super::{EndUser, RejectedToken};
 use causeway_jwks::JwksSubscription;
 use causeway_jwt::{Jwks, JwtError, JwtVerifier, LEEWAY_SECS};
 use causeway_model::{
-    AccessMode, AccessPolicy, IssuerKeys, JwksUri, KeySet, PolicyName, TokenIssuer,
+    AccessMode, AccessPolicy, IssuerKeys, JwksUri, KeySet, PolicyName, ReasonCode, TokenIssuer,
 };
 use causeway_policy::flatten_claims;
 use std::collections::BTreeMap;
@@ -124,7 +124,7 @@ impl TrustedIssuer {
         let (keys, source) = match &self.keys {
             TrustedIssuerKeys::Inline(Ok(keys)) => (Arc::clone(keys), None),
             TrustedIssuerKeys::Inline(Err(detail)) => {
-                return Err((false, RejectedToken::new("unknown-key", detail.clone())));
+                return Err((false, RejectedToken::new(ReasonCode::UnknownKey, detail.clone())));
             }
             TrustedIssuerKeys::Published(source) => {
                 let state = source.current();
@@ -154,7 +154,7 @@ impl TrustedIssuer {
                 let why = if state.loaded {
                     error.into()
                 } else {
-                    RejectedToken::new(NO_KEYS, unfetched())
+                    RejectedToken::new(ReasonCode::NoIssuerKeys, unfetched())
                 };
                 Err((
                     true,
