@@ -12,8 +12,8 @@ use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 use tokio_util::either::Either;
 
-/// Maximum size of an HTTP/1.1 response head. For HTTP/2, hyper allows 16 KiB.
-const MAX_HEAD_BYTES: usize = 64 << 10;
+/// Maximum size of a response head.
+const MAX_HEAD_BYTES: u32 = 64 << 10;
 
 /// The version that the server is known to support. It is not negotiated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,13 +47,18 @@ impl HttpConnection {
         // the errors of the tasks reach the requests and bodies
         let sender = match protocol {
             HttpProtocol::Http1 => {
-                let (sender, task) =
-                    http1::Builder::new().max_buf_size(MAX_HEAD_BYTES).handshake(io).await?;
+                let (sender, task) = http1::Builder::new()
+                    .max_buf_size(MAX_HEAD_BYTES as usize)
+                    .handshake(io)
+                    .await?;
                 tokio::spawn(task);
                 RequestSender::Http1(sender)
             }
             HttpProtocol::Http2 => {
-                let (sender, task) = http2::handshake(TokioExecutor::new(), io).await?;
+                let (sender, task) = http2::Builder::new(TokioExecutor::new())
+                    .max_header_list_size(MAX_HEAD_BYTES)
+                    .handshake(io)
+                    .await?;
                 tokio::spawn(task);
                 RequestSender::Http2(sender)
             }

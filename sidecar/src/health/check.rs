@@ -73,6 +73,9 @@ impl fmt::Display for HealthCheckOutcome {
             Self::Status(status, expect) => {
                 write!(f, "responded with status {status}, expected {expect}")
             }
+            Self::NoResponse(HttpClientError::Response(error)) => {
+                write!(f, "no HTTP/1.1 response: {error}")
+            }
             Self::NoResponse(error) => write!(f, "no HTTP/1.1 response: {error}"),
             Self::TimedOut(limit) => write!(f, "the check timed out after {limit:?}"),
             Self::InvalidRequest(error) => write!(f, "cannot build the check request: {error}"),
