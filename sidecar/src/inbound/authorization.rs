@@ -203,7 +203,8 @@ impl<'a> CallPolicies<'a> {
             // a token that was valid at the start stays valid unless the policy stops trusting it
             let verifier = &self.call.inbound.end_users;
             let first = request.user_for(service);
-            match verifier.reverify(policy, service, &request.head.headers, first, request.began) {
+            match verifier.reverify(policy, service, request.token_headers(), first, request.began)
+            {
                 Ok(verified) => user = verified,
                 Err(why) => {
                     tracing::debug!(%service, reason = %why.reason, "the token is not trusted");

@@ -269,7 +269,7 @@ fn token_for<'a>(
 /// # Errors
 /// The token is not UTF-8, or there is a second `Authorization` header that the application might
 /// use instead.
-fn bearer(headers: &HeaderMap) -> Result<Option<&str>, RejectedToken> {
+pub(super) fn bearer(headers: &HeaderMap) -> Result<Option<&str>, RejectedToken> {
     let invalid = |detail: &str| RejectedToken::new(ReasonCode::NoToken, detail.to_owned());
     let all: Vec<Option<&[u8]>> = headers.get_all(AUTHORIZATION).iter().map(token).collect();
     match all[..] {

@@ -37,15 +37,19 @@ use hyper::body::Body;
 use std::fmt::Display;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use tokio::time::sleep;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
 use upstream::Upstream;
+
+/// Well below the default connect timeout, and above a normal authorization check.
+const SLOW_DECISION: Duration = Duration::from_millis(500);
 
 /// Passes what the application sends on to one kind of caller. It makes no decisions.
 pub(super) trait Responder: Send {
     /// Where the interim responses to a request with `headers` go.
     fn interim_responses(&self, headers: &HeaderMap) -> InterimResponses;
 
-    /// Reports that the application has the request, with the interim responses that were queued.
+    /// Reports that the request is being served, with the interim responses that were queued.
     fn send_progress(&mut self, interim: Vec<Bytes>) -> impl Future<Output = ()> + Send;
 
     /// Sends the response to its end, and records how it ended.
@@ -82,7 +86,11 @@ pub(super) async fn serve_request(
     access: &mut AccessLogEntry,
 ) -> Result<(), RequestFailure> {
     let mut admission = Admission::new(call, request);
-    admission.decide(access).await?;
+    if admission.may_ask_servers() {
+        Box::pin(decide_with_progress(&mut admission, responder, access)).await?;
+    } else {
+        admission.decide(access).await?;
+    }
     let mut upstream = Upstream::select(call, admission.request())?;
     let replay_interest = Arc::new(());
     let mut body = ReplayBody::new(access.watch_upload(body), &replay_interest);
@@ -131,6 +139,21 @@ pub(super) async fn serve_request(
         upstream.release(sender).await;
     }
     Ok(())
+}
+
+/// Reports progress during a slow decision, which would otherwise end at the caller's connect
+/// timeout instead of the authorization server's.
+async fn decide_with_progress(
+    admission: &mut Admission<'_>,
+    responder: &mut impl Responder,
+    access: &mut AccessLogEntry,
+) -> Result<(), RequestFailure> {
+    let mut decision = pin!(admission.decide(access));
+    if let Ok(decided) = timeout(SLOW_DECISION, &mut decision).await {
+        return decided;
+    }
+    responder.send_progress(Vec::new()).await;
+    decision.await
 }
 
 /// Builds the request for a connection that uses `negotiated`.

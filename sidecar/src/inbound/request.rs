@@ -6,8 +6,9 @@ use causeway_http::RequestHead;
 use causeway_model::ServiceName;
 use causeway_policy::{AccessRequest, Claims};
 use causeway_runtime::clock::unix_now;
-use http::Uri;
+use http::{HeaderMap, Uri};
 use std::sync::Arc;
+use tokio::time::Instant;
 
 /// The claims of a request without an end user.
 static NO_CLAIMS: Claims = Claims::new();
@@ -19,8 +20,12 @@ pub(super) struct InboundRequest {
     pub(super) target: Uri,
     /// The end user, as verified for each service that reads tokens.
     pub(super) users: Vec<(ServiceName, Arc<EndUser>)>,
+    /// The caller's headers, if its token counts whatever an authorization server does to it.
+    pub(super) with_callers_token: Option<Box<HeaderMap>>,
     /// Start time, in Unix seconds.
     pub(super) began: u64,
+    /// When the caller stops waiting.
+    pub(super) deadline: Option<Instant>,
     /// The number of the client's connection, if that is pinned.
     pub(super) pin: Option<u64>,
     /// Its session at an ingress.
@@ -36,11 +41,18 @@ impl InboundRequest {
             head,
             target,
             users: Vec::new(),
+            with_callers_token: None,
             began: unix_now(),
+            deadline: None,
             pin: None,
             session: None,
             auth_depth: 0,
         })
+    }
+
+    /// The headers whose token names the end user.
+    pub(super) fn token_headers(&self) -> &HeaderMap {
+        self.with_callers_token.as_deref().unwrap_or(&self.head.headers)
     }
 
     pub(super) fn user_for(&self, service: &ServiceName) -> Option<&EndUser> {

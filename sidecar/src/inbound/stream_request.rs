@@ -120,6 +120,7 @@ async fn read_request(
     if let Some(left) = caller_timeout {
         set_time_left(headers, left);
         set_deadline(headers, left, now);
+        request.deadline = Instant::now().checked_add(left);
         if !request.head.may_tunnel() {
             deadline = Instant::now().checked_add(left.saturating_add(DEADLINE_SLACK));
         }

@@ -8,8 +8,10 @@ use causeway_model::ServiceName;
 use causeway_policy::{AccessRules, InboundPolicy};
 use serde_json::{Value, json};
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
-use tokio::io::AsyncReadExt;
+use std::time::Duration;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::time::timeout;
 
 fn server(name: &str) -> Value {
@@ -37,7 +39,10 @@ fn protect(node: &Node, service: &str, asks: &str, except: &str) {
 
 /// A pair, and a node that serves `new.shop` from `upstream`. All can call both services.
 async fn with_server(upstream: SocketAddr) -> (Pair, Node) {
-    let pair = http_pair(web("a").await.0).await;
+    add_server(http_pair(web("a").await.0).await, upstream).await
+}
+
+async fn add_server(pair: Pair, upstream: SocketAddr) -> (Pair, Node) {
     let other = another(&pair, upstream).await;
     let offers = |instance| {
         let mut offer = pair.cluster.offer("pay");
@@ -97,4 +102,28 @@ async fn the_timeout_of_a_route_includes_its_check() {
     rules(&pair, &json!([{ "filters": filters, "timeouts": { "request": "100ms" } }]));
     let mut sender = one(pair.listen).await;
     assert_eq!(outcome(&mut sender, get("/")).await, (504, "request-timeout".into()));
+}
+
+#[tokio::test]
+async fn a_check_may_outlast_the_connect_timeout_and_uses_up_the_time_left() {
+    let (app, app_addr) = application().await;
+    let (slow, slow_addr) = application().await;
+    let (pair, _other) = add_server(http_pair(app_addr).await, slow_addr).await;
+    protect(&pair.server, "pay.shop", "new.shop", "/public");
+    let mut sender = one(pair.listen).await;
+    let mut response = pin!(sender.send_request(with(get("/"), "causeway-timeout-ms", "60000")));
+    let (mut check, _) = timeout(SOON, slow.accept()).await.unwrap().unwrap();
+    let early = timeout(Duration::from_secs(6), &mut response).await;
+    assert!(early.is_err(), "{early:?}");
+
+    check.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n").await.unwrap();
+    let (request, _) = timeout(SOON, app.accept()).await.unwrap().unwrap();
+    let mut lines = BufReader::new(request).lines();
+    let left: u64 = loop {
+        let line = timeout(SOON, lines.next_line()).await.unwrap().unwrap().unwrap();
+        if let Some(value) = line.strip_prefix("causeway-timeout-ms: ") {
+            break value.parse().unwrap();
+        }
+    };
+    assert!(left <= 54_000, "{left}");
 }

@@ -15,15 +15,16 @@ use super::failure::RequestFailure;
 use crate::access_log::AccessLogEntry;
 use crate::inbound::authorization::{CallPolicies, PortAccess, wait_policy_refusal};
 use crate::inbound::call::InboundCall;
-use crate::inbound::end_user::{EndUser, RejectedToken};
+use crate::inbound::end_user::{EndUser, RejectedToken, bearer};
 use crate::inbound::refusal::{StreamRefusal, violation};
 use crate::inbound::request::InboundRequest;
 use causeway_model::{AccessMode, Defaults, ServiceName};
+use causeway_policy::route::set_time_left;
 use causeway_policy::{InboundPolicy, PendingHeaders};
 use causeway_wire::CloseCode;
 use http::HeaderMap;
-use http::header::AUTHORIZATION;
 use std::sync::Arc;
+use tokio::time::Instant;
 
 /// The decision on one request. It holds the request, so that nothing else can change it.
 pub(super) struct Admission<'a> {
@@ -54,6 +55,11 @@ impl<'a> Admission<'a> {
 
     pub(super) fn request(&self) -> &InboundRequest {
         self.request
+    }
+
+    /// Whether the decision may have to wait for an authorization server.
+    pub(super) fn may_ask_servers(&self) -> bool {
+        self.policy.has_external_checks()
     }
 
     /// Moves to the current policy. Returns whether that is another one, which must decide again.
@@ -115,6 +121,10 @@ impl<'a> Admission<'a> {
         if checks != self.checks {
             Box::pin(self.run_checks(&checks, access)).await?;
             self.checks = checks;
+            if let Some(deadline) = self.request.deadline {
+                let left = deadline.saturating_duration_since(Instant::now());
+                set_time_left(&mut self.request.head.headers, left);
+            }
         }
         self.authenticate().await
     }
@@ -129,6 +139,10 @@ impl<'a> Admission<'a> {
             Some(original) => headers.clone_from(original),
             None => self.callers_headers = Some(Box::new(headers.clone())),
         }
+        // With older defaults, a server's token counts only if the caller has sent none.
+        let keeps_token = *self.call.inbound.defaults.borrow() < Defaults::V0_3
+            && !matches!(bearer(headers), Ok(None));
+        self.request.with_callers_token = keeps_token.then(|| Box::new(headers.clone()));
         // first, so that no server sees forged values, and none loses its own
         checks.remove_unchecked_headers(headers);
         let servers = checks.needed();
@@ -136,7 +150,7 @@ impl<'a> Admission<'a> {
             return Ok(());
         }
         let pending = PendingHeaders(&servers);
-        if !pending.contains_token() {
+        if keeps_token || !pending.contains_token() {
             self.authenticate().await?;
         }
         let unchecked = PortAccess::Unchecked(self.request, &pending);
@@ -185,25 +199,13 @@ impl<'a> Admission<'a> {
     ) -> Result<Option<Arc<EndUser>>, RejectedToken> {
         let inbound = self.call.inbound;
         let verifier = &inbound.end_users;
-        let InboundRequest { head, began, .. } = &*self.request;
+        let headers = self.request.token_headers();
+        let began = self.request.began;
         if mode == AccessMode::DryRun {
             // a dry run does not wait for keys
-            return verifier.verify(&self.policy, service, &head.headers, *began);
+            return verifier.verify(&inbound.current_policy(), service, headers, began);
         }
-        let verified = verifier.authenticate(&inbound.policy, service, &head.headers, *began).await;
-        let defaults = *inbound.defaults.borrow();
-        // With older defaults, a server may replace a valid token with one for the application.
-        if verified.is_err()
-            && defaults < Defaults::V0_3
-            && let Some(original) = &self.callers_headers
-            && original.get_all(AUTHORIZATION) != head.headers.get_all(AUTHORIZATION)
-            && let Ok(Some(user)) =
-                verifier.authenticate(&inbound.policy, service, original, *began).await
-        {
-            tracing::debug!(%service, "using the client's token, since the server's is rejected");
-            return Ok(Some(user));
-        }
-        verified
+        verifier.authenticate(&inbound.policy, service, headers, began).await
     }
 
     /// If enforced policies match on paths, everyone must see the path that they matched.

@@ -84,6 +84,7 @@ impl ExternalAuthorizer {
         let mut request = request.map(whole_body);
         let mut access = request_log_entry(&self.admission, self.streams.identity(), &server);
         access.record_request(HttpLogFields::from_request(&request), request.headers());
+        tracing::debug!(check_trace_id = %access.trace.id, "asking the authorization server");
         let mut head = RequestHead::of(&mut request)?;
         // not `add_mesh_header`, which a client could defeat by sending many headers
         head.headers.insert(AUTH_DEPTH, depth.into());

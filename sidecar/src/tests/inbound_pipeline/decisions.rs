@@ -59,6 +59,22 @@ async fn older_defaults_let_a_server_replace_a_valid_token_with_any_other() {
 }
 
 #[tokio::test]
+async fn older_defaults_judge_a_token_that_a_check_removes_or_replaces() {
+    let (world, recorder) = start(&[]).await;
+    let rules = [Rule { subject: Some("guest"), ..DENY }, ALLOW];
+    world.apply(&Scenario { has_new_defaults: false, ..with_server(&rules) });
+    for via in Via::ALL {
+        for (token, expected) in [("guest", Outcome::Denied), ("expired", Outcome::InvalidToken)] {
+            for path in ["/public", "/orders"] {
+                let call = Call { path, token: Some(token), ..Call::new(via, "admin") };
+                assert_eq!(world.call(call).await, expected, "{call:?}");
+            }
+        }
+    }
+    assert_eq!(recorder.take(), Vec::<String>::new());
+}
+
+#[tokio::test]
 async fn a_policy_that_arrives_during_the_check_decides() {
     let (world, recorder) = start(&[]).await;
     let before = Scenario { burst: Some(1), ..with_server(&[ALLOW]) };

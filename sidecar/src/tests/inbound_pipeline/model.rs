@@ -161,12 +161,16 @@ impl Scenario {
             (None, _) | (Some(Check::Grpc), "/public") => {}
             (Some(check), "/public") => {
                 group = None;
-                if check == Check::HttpGroupAndToken {
+                if check == Check::HttpGroupAndToken && self.has_new_defaults {
                     token = None;
                 }
             }
             (Some(check), _) => {
                 let sets_token = check != Check::HttpGroup;
+                let keeps_own = !self.has_new_defaults && token.is_some();
+                if keeps_own {
+                    self.subject(token)?;
+                }
                 let subject = if sets_token { Fact::Open } else { self.subject(token)? };
                 self.apply_rules(call.via, [path, Fact::Open, subject])?;
                 count()?;
@@ -174,8 +178,6 @@ impl Scenario {
                 require(call.cookie.is_some(), Outcome::ServerDenied)?;
                 require(call.cookie != Some("crash"), Outcome::ServerFailed)?;
                 group = call.cookie;
-                let keeps_own =
-                    !self.has_new_defaults && call.cookie == Some("expired") && token.is_some();
                 if sets_token && !keeps_own {
                     token = call.cookie;
                 }

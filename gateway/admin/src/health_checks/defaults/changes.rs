@@ -32,9 +32,9 @@ pub(super) const CHANGES: &[DefaultsChange] = &[
     DefaultsChange {
         since: Defaults::V0_3,
         name: "replaced tokens",
-        effect: "a request gets 401 if an authorization server replaces its valid token with one \
-            that the access policies reject",
-        preparation: "add the issuer of the server's tokens to `jwt`",
+        effect: "if an authorization server replaces or removes a client's token, access policies \
+            judge the result instead of the client's token",
+        preparation: "add the issuer of the server's tokens to `jwt`, and review rules on claims",
         affected: services_with_replaceable_tokens,
     },
 ];
