@@ -97,15 +97,9 @@ impl StateSnapshot {
     /// The store as it was saved. Exports and the policies of backends are inactive.
     pub(crate) fn into_store(self) -> (ConfigStore, SavedLookups) {
         let mut saved = self.store;
-        let is_from_earlier_release = saved.incarnations == Incarnations::default();
         saved.incarnations.add_gateways(&self.gateways);
         let incarnation = saved.incarnations.current();
         let version = |revision| Version { incarnation, revision };
-        // Earlier releases kept the policies of a cluster that was rebuilt. Their revision would
-        // block the new cluster's policies.
-        let policy_version = |revision: Revision| {
-            version(if is_from_earlier_release { revision.min(Revision(1)) } else { revision })
-        };
         let mut store = ConfigStore {
             incarnations: saved.incarnations,
             gateways: Versioned::new(version(Revision::default()), Arc::new(self.gateways)),
@@ -117,9 +111,7 @@ impl StateSnapshot {
             ..ConfigStore::default()
         };
         for (service, access) in self.access.services {
-            store
-                .access
-                .restore(service, Versioned::new(policy_version(self.access.revision), access));
+            store.access.restore(service, Versioned::new(version(self.access.revision), access));
         }
         for (service, routes) in self.routes.iter() {
             // earlier releases saved no revision, but it is at least this one
@@ -132,7 +124,7 @@ impl StateSnapshot {
         }
         if let Some(mut egress) = self.egress {
             let revision = std::mem::take(&mut Arc::make_mut(&mut egress).revision);
-            store.egress = Versioned::new(policy_version(revision), Some(egress));
+            store.egress = Versioned::new(version(revision), Some(egress));
         }
         if let Some(mut assigned) = self.assigned {
             let revision = Revision(std::mem::take(&mut Arc::make_mut(&mut assigned).revision));

@@ -255,16 +255,11 @@ fn a_uri_saved_as_jwks_is_read_as_jwks_uri() {
 }
 
 #[test]
-fn the_state_of_an_earlier_release_is_kept_except_for_the_revision_of_its_policies() {
-    let mut known = known(&ca());
+fn the_state_of_an_earlier_release_passes_through_the_store_unchanged() {
+    let known = known(&ca());
     let earlier = read_after(&known, |all| drop(all.as_object_mut().unwrap().remove("store")));
     let (store, lookups) = earlier.unwrap().into_store();
     let saved = StateSnapshot::new(known.cluster.clone(), known.bundles.clone(), &store, lookups);
-    assert!(known.access.revision > Revision(1));
-    known.access.revision = Revision(1);
-    if let Some(egress) = &mut known.egress {
-        Arc::make_mut(egress).revision = Revision(1);
-    }
     assert_eq!(StateSnapshot { store: SavedStore::default(), ..saved.clone() }, known);
 
     let unreadable = read_after(&saved, |all| all["routes"] = json!("teleport")).unwrap();
