@@ -49,7 +49,8 @@ impl RecordTrace {
     /// Continues the trace in a peer's stream `header`. Older releases send none.
     pub(crate) fn read_stream_header(&mut self, header: &StreamHeader) {
         let Some((id, span)) = header.trace.filter(|(id, _)| *id != [0; 16]) else { return };
-        (self.id, self.is_from_peer) = (TraceId(u128::from_be_bytes(id)), true);
+        self.id = TraceId(u128::from_be_bytes(id));
+        self.is_from_peer = true;
         self.parent = Some(SpanId(u64::from_be_bytes(span))).filter(|span| span.0 != 0);
     }
 
@@ -69,12 +70,14 @@ impl RecordTrace {
         if let Some(context) =
             context.filter(|found| !self.is_from_peer || found.trace_id == self.id)
         {
-            (self.id, self.is_random) = (context.trace_id, context.is_random);
+            self.id = context.trace_id;
+            self.is_random = context.is_random;
             self.parent.get_or_insert(context.span_id);
         }
         let Some(sampler) = sampler else { return };
         self.is_sampled = sampled.unwrap_or_else(|| is_undecided && sampler.samples(self.id));
-        (self.span, self.headers) = (Some(SpanId::random()), present);
+        self.span = Some(SpanId::random());
+        self.headers = present;
     }
 
     /// Makes this sidecar's span the parent in `headers`, if it is sampled. Applications would obey
