@@ -19,14 +19,17 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+/// An unoptimized build gets a quarter of the load. The full load saturates two slow cores, and
+/// the stalls would then measure the wait for a core instead of the failover.
+const LOAD_DIVISOR: u8 = if cfg!(debug_assertions) { 4 } else { 1 };
 /// Number of requests in flight, half in each direction.
-pub(super) const CONCURRENT_REQUESTS: usize = 1000;
+pub(super) const CONCURRENT_REQUESTS: usize = 1000 / LOAD_DIVISOR as usize;
 /// Server-side delay per request, which keeps the requests in flight.
 pub(super) const SERVICE_DELAY_MS: u64 = 500;
 /// Size of the download.
-pub(super) const DOWNLOAD_BYTES: u64 = 200_000_000;
+pub(super) const DOWNLOAD_BYTES: u64 = 200_000_000 / LOAD_DIVISOR as u64;
 /// Download rate limit in bytes per second. Low enough that the download spans both kills.
-pub(super) const DOWNLOAD_RATE: u64 = 25_000_000;
+pub(super) const DOWNLOAD_RATE: u64 = 25_000_000 / LOAD_DIVISOR as u64;
 /// Number of tick streams from iad to phx and from phx to iad.
 const TICK_STREAMS: [usize; 2] = [4, 2];
 /// Time allowed for all request loops to start.
@@ -67,7 +70,7 @@ impl DemoLoad {
             let to = DemoCluster::BOTH[index % 2].load_listen_addr();
             // Stagger the starts over one request duration, like real traffic.
             let delay =
-                Duration::from_millis(SERVICE_DELAY_MS) * u32::try_from(index).unwrap_or(0) / 1000;
+                Duration::from_millis(SERVICE_DELAY_MS * index as u64 / CONCURRENT_REQUESTS as u64);
             tokio::spawn(request_loop(to, delay, stop.clone(), stats.clone()))
         });
         let requests: Vec<_> = requests.collect();
