@@ -24,6 +24,12 @@ or_skip() { # REASON COMMAND...
 
 skips() { grep -ao '\bSKIPPED[: ].*' "$results/$1.log" | sort -u; } # NAME
 
+# The end of a step's log, then the lines that name what failed.
+failures() { # NAME
+    tail -n 6 "$results/$1.log"
+    head -n -6 "$results/$1.log" | grep -aE -m 10 'FAILED|panicked at' || true
+}
+
 unexpected_skips() { # NAME
     skips "$1" | grep -vEf <(grep -vE '^(#|$)' .ci/expected-skips)
 }
@@ -65,6 +71,7 @@ summarize() { # NAME...
         [ ! -e "$results/$name.result" ] || read -r outcome seconds <"$results/$name.result"
         printf '%-10s %5d s  %s\n' "$outcome" "$seconds" "$name"
         [ "$outcome" != incomplete ] || skips "$name" | sed 's/^/    /'
+        [ "$outcome" != FAILED ] || failures "$name" | sed 's/^/    /'
         count[$outcome]=$((${count[$outcome]} + 1))
         total=$((total + seconds))
     done
