@@ -25,7 +25,7 @@ pub(crate) use apply::rejected;
 pub(crate) use translate::{document, document_id, spec};
 
 use crate::admin::{GatewayAdminApi, GatewayAdminError};
-use crate::api_client::watch_config;
+use crate::api_client::{watch_backoff, watch_config};
 use crate::clusterset::ExportConflicts;
 use crate::error_chain::with_causes;
 use crate::events::EventRecorder;
@@ -158,7 +158,7 @@ pub(crate) async fn run(leader: &LeaderContext, mut conflicting: watch::Receiver
         SOURCES.iter().enumerate().filter(|(_, source)| source.form != SourceForm::Service);
     let watched = followed.map(|(index, source)| {
         let api = Api::<DynamicObject>::all_with(leader.client.clone(), &source.resource());
-        let events = watcher(api, watch_config()).default_backoff();
+        let events = watcher(api, watch_config()).backoff(watch_backoff());
         events.map(move |event| (index, event)).boxed()
     });
     let mut events = select_all(watched);

@@ -166,7 +166,7 @@ impl<const STANDARD: bool> ExportObject<STANDARD> {
     /// Watches these objects. A missing CRD is not an error.
     pub(super) fn watch(client: Client) -> impl Stream<Item = WatchResult<Self>> {
         let objects = Api::all_with(client, &Self::SOURCE.resource());
-        let objects = watcher(objects, watch_config()).default_backoff();
+        let objects = watcher(objects, watch_config()).backoff(watch_backoff());
         objects.filter_map(|event| {
             let event = event.inspect_err(|error| {
                 tracing::debug!(kind = Self::SOURCE.kind, %error, "cannot watch objects");
@@ -268,7 +268,7 @@ impl WatchedObject for NetworkPolicy {
 
 /// Watches the networks of Services. Before Kubernetes 1.33 they are unknown, which is no error.
 pub(super) fn service_networks(client: &Client) -> KindWatch<ServiceCIDR> {
-    let events = watcher(Api::all(client.clone()), watch_config()).default_backoff();
+    let events = watcher(Api::all(client.clone()), watch_config()).backoff(watch_backoff());
     KindWatch::new(events.filter(|event| {
         if let Err(error) = event {
             tracing::debug!(kind = "ServiceCIDR", %error, "cannot watch objects");

@@ -3,7 +3,7 @@
 //!
 //! Records come from `ServiceImport` objects and from the EndpointSlices of headless imports.
 
-use crate::api_client::watch_config;
+use crate::api_client::{watch_backoff, watch_config};
 use crate::labels::{IMPORT_NAME, SOURCE_CLUSTER};
 use crate::list_tracker::{ListTracker, WatchResult};
 use crate::object_key::ObjectKey;
@@ -221,8 +221,8 @@ pub(crate) async fn serve(
     }
     let imports = watcher(Api::<DynamicObject>::all_with(client.clone(), &kind), watch_config());
     let slices = watcher(Api::<EndpointSlice>::all(client), watch_config().labels(SOURCE_CLUSTER));
-    let imports = pin!(imports.default_backoff());
-    let slices = pin!(slices.default_backoff());
+    let imports = pin!(imports.backoff(watch_backoff()));
+    let slices = pin!(slices.backoff(watch_backoff()));
     tokio::select! {
         () = watch_loop(imports, slices, &zone) => {}
         () = tasks.cancelled() => {}

@@ -3,7 +3,7 @@
 //! Such a pod cannot report that itself, and the kubelet's events contain neither the output of a
 //! hook nor the response to an HTTP probe.
 
-use crate::api_client::watch_config;
+use crate::api_client::{watch_backoff, watch_config};
 use crate::list_tracker::{CacheChange, ListTracker};
 use crate::reconcile::LeaderContext;
 use causeway_inject::{AGENT_PORT, AGENT_UNREACHABLE, SIDECAR};
@@ -115,7 +115,8 @@ impl BlockedPods {
 /// Watches the pods with sidecars and reports the blocked ones.
 pub(super) async fn run(leader: &LeaderContext) {
     let config = watch_config().labels(SIDECAR);
-    let mut pods = pin!(watcher(Api::<Pod>::all(leader.client.clone()), config).default_backoff());
+    let mut pods =
+        pin!(watcher(Api::<Pod>::all(leader.client.clone()), config).backoff(watch_backoff()));
     let mut list = ListTracker::default();
     let mut blocked = BlockedPods::default();
     let uid = |pod: &Pod| pod.uid().unwrap_or_default();

@@ -1,6 +1,6 @@
 //! `ReferenceGrant` objects (GEP-709): which routes may use the backends of another namespace.
 
-use crate::api_client::watch_config;
+use crate::api_client::{watch_backoff, watch_config};
 use crate::config::GrantPolicy;
 use crate::kinds::{GATEWAY_API, SourceKind};
 use crate::list_tracker::{ListTracker, WatchResult};
@@ -59,7 +59,7 @@ impl ReferenceGrants {
         // Older releases of the Gateway API do not serve v1.
         let kind = GroupVersionKind::gvk(GATEWAY_API, "v1beta1", "ReferenceGrant");
         let api = Api::all_with(client, &ApiResource::from_gvk(&kind));
-        watcher(api, watch_config()).default_backoff().boxed()
+        watcher(api, watch_config()).backoff(watch_backoff()).boxed()
     }
 
     pub(crate) fn update(&mut self, event: WatchResult<DynamicObject>) {
