@@ -73,10 +73,10 @@ impl AppSender {
     }
 
     /// The task that still sends the request's body, if dropping this does not end it.
-    pub fn detached_upload(&self) -> Option<tokio::task::AbortHandle> {
+    pub fn take_upload(&self) -> Option<tokio::task::JoinHandle<()>> {
         match self {
             Self::Http1(_) => None,
-            Self::Http2(permit) => permit.upload(),
+            Self::Http2(permit) => permit.take_upload(),
         }
     }
 

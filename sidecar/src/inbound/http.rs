@@ -17,6 +17,7 @@ mod failure;
 mod half_close;
 mod upstream;
 
+pub(super) use admission::supervise_upload;
 pub(super) use client_limits::client_limits;
 pub(super) use failure::{RequestFailure, closed_response};
 pub(super) use half_close::HalfCloseForwarder;
@@ -77,6 +78,7 @@ pub(super) trait RequestBody:
 impl<B: Body<Data = Bytes, Error: Display + Send> + Send + Unpin + 'static> RequestBody for B {}
 
 /// Serves one request. Dropping the future tells the application to stop working on it.
+/// [`supervise_upload`] must follow.
 pub(super) async fn serve_request(
     call: &InboundCall<'_>,
     request: &mut InboundRequest,
@@ -117,15 +119,15 @@ pub(super) async fn serve_request(
         sender = upstream.connect(head).await?;
     };
     drop(replay_interest);
+    admission.set_upload(sender.take_upload());
     let request = admission.request();
     let is_logged_in =
         binds_connection(&request.head.headers) || binds_connection(response.headers());
-    let upload = sender.detached_upload();
     let used = tokio::select! {
         biased;
         refused = admission.revoked() => {
             // the caller may ignore the end of the response, and keep sending
-            if let Some(upload) = upload {
+            if let Some(upload) = &request.upload {
                 upload.abort();
             }
             return Err(RequestFailure::Revoked(refused));

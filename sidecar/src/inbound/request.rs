@@ -8,6 +8,7 @@ use causeway_policy::{AccessRequest, Claims};
 use causeway_runtime::clock::unix_now;
 use http::{HeaderMap, Uri};
 use std::sync::Arc;
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 /// The claims of a request without an end user.
@@ -32,6 +33,8 @@ pub(super) struct InboundRequest {
     pub(super) session: Option<u64>,
     /// The number of authorization checks that have led to it. It can only cause a refusal.
     pub(super) auth_depth: u64,
+    /// The task that sends the rest of its body, if the response has begun before its end.
+    pub(super) upload: Option<JoinHandle<()>>,
 }
 
 impl InboundRequest {
@@ -47,6 +50,7 @@ impl InboundRequest {
             pin: None,
             session: None,
             auth_depth: 0,
+            upload: None,
         })
     }
 

@@ -5,7 +5,7 @@ mod responder;
 use super::InboundProxy;
 use super::authorization::{CallPolicies, PortAccess};
 use super::call::InboundCall;
-use super::http::{HalfCloseForwarder, serve_request};
+use super::http::{HalfCloseForwarder, serve_request, supervise_upload};
 use super::refusal::{HEADER_TIMEOUT, StreamRefusal, record_unsent_reply, violation};
 use super::request::InboundRequest;
 use crate::access_log::{AccessLogEntry, HttpLogFields};
@@ -78,6 +78,7 @@ pub(super) async fn serve_stream_request(
         // a fallback in case the client's cancellation does not arrive
         () = wait_until(deadline) => Box::pin(responder.deadline_exceeded(access)).await,
     }
+    supervise_upload(&call, &mut request).await;
     half_close.record(access);
     access.meter.add_from_mesh(usize::try_from(received.load(Relaxed)).unwrap_or(usize::MAX));
     responder.close().await;

@@ -59,7 +59,7 @@ impl Http2StreamPermit {
                         send_remaining_body(sending).await;
                         drop(permit);
                     });
-                    self.upload.get_or_init(|| upload.abort_handle());
+                    *self.upload.lock() = Some(upload);
                 }
                 let permit = Some(Arc::clone(self));
                 let (head, stream) = response.into_parts();

@@ -71,7 +71,7 @@ pub(crate) enum Http2ConnectError {
 pub struct Http2StreamPermit {
     connection: Http2Connection,
     /// The task that sends the rest of the body after the response has begun.
-    pub(super) upload: std::sync::OnceLock<tokio::task::AbortHandle>,
+    pub(super) upload: parking_lot::Mutex<Option<tokio::task::JoinHandle<()>>>,
 }
 
 impl Http2Connection {
@@ -186,8 +186,8 @@ impl Drop for Http2StreamPermit {
 }
 
 impl Http2StreamPermit {
-    pub(crate) fn upload(&self) -> Option<tokio::task::AbortHandle> {
-        self.upload.get().cloned()
+    pub(crate) fn take_upload(&self) -> Option<tokio::task::JoinHandle<()>> {
+        self.upload.lock().take()
     }
 
     pub(super) fn sender(&self) -> SendRequest<Bytes> {

@@ -24,7 +24,24 @@ use causeway_policy::{InboundPolicy, PendingHeaders};
 use causeway_wire::CloseCode;
 use http::HeaderMap;
 use std::sync::Arc;
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
+
+/// Waits for an upload that outlasts its response, and ends it if a policy denies the request.
+pub(in crate::inbound) async fn supervise_upload(
+    call: &InboundCall<'_>,
+    request: &mut InboundRequest,
+) {
+    let Some(mut upload) = request.upload.take() else { return };
+    let revoked = wait_policy_refusal(call, |policy| {
+        CallPolicies::of(call).evaluate(policy, PortAccess::Request(request)).err()
+    });
+    tokio::select! {
+        biased;
+        _ = &mut upload => {}
+        _ = revoked => upload.abort(),
+    }
+}
 
 /// The decision on one request. It holds the request, so that nothing else can change it.
 pub(super) struct Admission<'a> {
@@ -55,6 +72,11 @@ impl<'a> Admission<'a> {
 
     pub(super) fn request(&self) -> &InboundRequest {
         self.request
+    }
+
+    /// Keeps the task that still sends the request's body, for [`supervise_upload`].
+    pub(super) fn set_upload(&mut self, upload: Option<JoinHandle<()>>) {
+        self.request.upload = upload;
     }
 
     /// Whether the decision may have to wait for an authorization server.

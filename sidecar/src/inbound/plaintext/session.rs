@@ -4,7 +4,7 @@ use super::PlaintextCall;
 use super::responder::PlaintextResponder;
 use crate::access_log::{AccessLogEntry, HttpLogFields};
 use crate::inbound::authorization::CallPolicies;
-use crate::inbound::http::{HalfCloseForwarder, RequestFailure, serve_request};
+use crate::inbound::http::{HalfCloseForwarder, RequestFailure, serve_request, supervise_upload};
 use crate::inbound::request::InboundRequest;
 use crate::local_response::{ErrorFormat, LocalResponse};
 use crate::metrics::TrafficDirection;
@@ -122,7 +122,9 @@ impl PlaintextSession {
         if !self.is_refused {
             CallPolicies::of(&call).wait_until_known().await;
         }
-        serve_request(&call, &mut request, body, responder, &self.half_close, access).await
+        serve_request(&call, &mut request, body, responder, &self.half_close, access).await?;
+        supervise_upload(&call, &mut request).await;
+        Ok(())
     }
 }
 

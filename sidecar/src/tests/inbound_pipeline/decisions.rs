@@ -164,6 +164,15 @@ async fn each_address_without_a_sidecar_has_its_own_limit() {
 
 #[tokio::test]
 async fn a_denial_ends_an_upload_whose_caller_ignores_it() {
+    deny_during_upload("http://a.test/").await;
+}
+
+#[tokio::test]
+async fn a_denial_ends_an_upload_that_outlasts_its_response() {
+    deny_during_upload("http://a.test/early").await;
+}
+
+async fn deny_during_upload(url: &str) {
     let (world, _) = start(&[]).await;
     let (mut send, mut recv) = world.ingress.open_stream();
     let header = StreamHeader {
@@ -173,7 +182,7 @@ async fn a_denial_ends_an_upload_whose_caller_ignores_it() {
         trace: None,
         deadline_ms: 0,
     };
-    let request = Request::post("http://a.test/").version(Version::HTTP_2).body(text("unsent"));
+    let request = Request::post(url).version(Version::HTTP_2).body(text("unsent"));
     let head = RequestHead::of(&mut request.unwrap()).unwrap();
     send.write_chunk(DataMessage::from(header).to_frame().unwrap()).await.unwrap();
     send.write_chunk(frame(&head).unwrap()).await.unwrap();

@@ -74,6 +74,10 @@ impl Recorder {
         };
         let path = request.uri().path();
         self.0.lock().push(format!("{} {path} {}", header("x-id"), header("x-group")));
+        if path == "/early" {
+            tokio::spawn(request.into_body().collect());
+            return Response::new(text(""));
+        }
         if !request.headers().contains_key("upgrade") {
             return Response::new(request.into_body().boxed());
         }
