@@ -293,6 +293,18 @@ async fn open_requests_survive_a_switch_to_published_keys() {
 }
 
 #[tokio::test]
+async fn a_policy_with_published_keys_does_not_take_over_the_trust_of_another() {
+    let ann = Signer::called("a");
+    let users = users();
+    let request = fields(&[&format!("Bearer {}", ann.token(NOW + 60, &json!({})))]);
+    let published = json!([{ "issuer": ISSUER, "jwksUri": "https://127.0.0.1:9/" }]);
+    let both = policy(&[("enforce", json!([ann.named()])), ("enforce", published)]);
+    let user = users.verify(&both, &service(), &request, NOW).ok().flatten().unwrap();
+    let still = users.reverify(&both, &service(), &request, Some(&user), NOW);
+    assert_eq!(still.ok().flatten().unwrap().trusting_policies, ["p0.shop".parse().unwrap()]);
+}
+
+#[tokio::test]
 async fn tokens_need_fetched_keys_which_outlive_the_issuer() {
     let ann = Signer::called("a");
     let login = Login::start(&[&ann]).await;

@@ -71,9 +71,7 @@ impl TrustedIssuers {
         let mut user: Option<EndUser> = None;
         let mut refused: Option<RejectedToken> = None;
         for entry in &self.0 {
-            let known = before
-                .filter(|user| user.issuers.iter().any(|spec| entry.matches(spec)))
-                .map(EndUser::claims_only);
+            let known = before.filter(|user| entry.has_trusted(user)).map(EndUser::claims_only);
             match known.map_or_else(|| entry.verify(token, now), Ok) {
                 Ok(found) => {
                     let user = user.get_or_insert(found);
@@ -111,12 +109,15 @@ impl EndUser {
 }
 
 impl TrustedIssuer {
-    /// Whether a token verified by `spec` stays valid for this issuer. Published keys are not
-    /// compared: they may have rotated or not be fetched yet.
-    fn matches(&self, spec: &TokenIssuer) -> bool {
-        let same = spec.issuer == self.spec.issuer && spec.audiences == self.spec.audiences;
-        same && (spec.keys == self.spec.keys
-            || matches!(self.keys, TrustedIssuerKeys::Published(_)))
+    /// Whether the token of `user` stays valid for this issuer. Policies that trusted it may
+    /// switch to published keys, which may not be fetched yet. Others need the same keys.
+    fn has_trusted(&self, user: &EndUser) -> bool {
+        let has_switched = matches!(self.keys, TrustedIssuerKeys::Published(_))
+            && self.trusting_policies.iter().all(|name| user.trusting_policies.contains(name));
+        user.issuers.iter().any(|spec| {
+            let same = spec.issuer == self.spec.issuer && spec.audiences == self.spec.audiences;
+            same && (spec.keys == self.spec.keys || has_switched)
+        })
     }
 
     /// Verifies `token`. The error also says whether the token is from this issuer.
