@@ -33,6 +33,8 @@ pub(super) struct Upstream<'a> {
     failures: u32,
     /// Whether the last connection had been idle.
     is_reused: bool,
+    /// Whether it has served a request before.
+    is_pooled: bool,
     needs_new_connection: bool,
     /// An unmeshed caller has a permit for its whole connection instead.
     _permit: Option<SemaphorePermit<'a>>,
@@ -50,6 +52,7 @@ impl<'a> Upstream<'a> {
             outside_server: None,
             failures: 0,
             is_reused: false,
+            is_pooled: false,
             needs_new_connection: false,
             _permit: None,
         };
@@ -142,10 +145,12 @@ impl<'a> Upstream<'a> {
         let (AppPoolKey::Shared(addr, ..) | AppPoolKey::Pinned(addr, _)) = &self.key;
         tracing::debug!(%addr, "using a pooled connection to the application");
         self.is_reused = true;
+        self.is_pooled = true;
         sender
     }
 
     async fn dial(&mut self) -> Result<DialedApplication, StreamRefusal> {
+        self.is_pooled = false;
         if let InboundCaller::Unmeshed(unmeshed) = self.call.caller
             && let Some(dialed) = unmeshed.dialed.lock().take()
         {
@@ -170,7 +175,7 @@ impl<'a> Upstream<'a> {
             // an application that closes a new connection would close the next one too
             Delivery::Unprocessed => self.is_reused || !is_http1,
             Delivery::ConnectionReset | Delivery::Unknown => {
-                self.is_reused && is_repeatable(head) && error.reset().is_none()
+                self.is_pooled && is_repeatable(head) && error.reset().is_none()
             }
         };
         self.failures += 1;

@@ -100,3 +100,22 @@ async fn an_http2_client_sees_the_close_as_a_reset() {
     world.send(call, text("body")).await.unwrap_err();
     assert_eq!(runs.load(Relaxed), 1);
 }
+
+#[tokio::test]
+async fn a_first_request_that_ends_its_connection_runs_once() {
+    let listener = TcpListener::bind(POD).await.unwrap();
+    let world = World::start(listener.local_addr().unwrap()).await;
+    let runs = Arc::new(AtomicUsize::new(0));
+    let counted = Arc::clone(&runs);
+    tokio::spawn(async move {
+        while let Ok((mut tcp, _)) = listener.accept().await {
+            if tcp.read(&mut [0; 4096]).await.is_ok_and(|count| count > 0) {
+                counted.fetch_add(1, Relaxed);
+            }
+        }
+    });
+    let mut sender = one(world.addr(Via::NoSidecar, Wire::Http1)).await;
+    let request = http::Request::delete("/").header("host", "a.test").body(text("")).unwrap();
+    assert_eq!(timeout(SOON, sender.send_request(request)).await.unwrap().unwrap().status(), 502);
+    assert_eq!(runs.load(Relaxed), 1);
+}
