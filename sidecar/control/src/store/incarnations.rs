@@ -38,7 +38,8 @@ pub(crate) enum Succession {
 pub(crate) enum IncarnationError {
     #[error(
         "gateway {0} has a registry that a restore, recovery or rebuild has replaced: stop it, or \
-         run `causeway gateways recover` on its data directory to make it the current one"
+         run `causeway gateways recover` on its data directory to make it the current one; if it \
+         already is, empty this sidecar's state directory and join again"
     )]
     Replaced(NodeId),
     #[error("gateway {0} is not in its own registry yet: wait until it has caught up")]

@@ -76,6 +76,11 @@ impl<T: Clone + PartialEq> ServiceTable<T> {
         self.active.retain(|service| self.values.contains_key(service));
     }
 
+    /// Keeps each value until any other arrives.
+    pub(crate) fn forget_versions(&mut self) {
+        self.values.values_mut().for_each(Versioned::forget_version);
+    }
+
     /// A copy with only the values from `incarnation`.
     pub(crate) fn only_from(&self, incarnation: Incarnation) -> Self {
         let mut copy = self.clone();

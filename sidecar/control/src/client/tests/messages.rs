@@ -2,7 +2,8 @@
 
 use super::cluster::{Log, Registry};
 use super::kinds::{Kind, access, placement, route, service};
-use super::sidecar::Sidecar;
+use super::sidecar::{Exit, Sidecar};
+use crate::bootstrap::RestoredState;
 use crate::client::ControlClient;
 use crate::client::configuration_feed::ConfigurationFeed;
 use crate::store::PLATFORM_GRACE;
@@ -137,4 +138,21 @@ async fn a_flood_of_services_is_bounded_and_evicts_none_in_use() {
     let sizes = [pending, routes, backends, client.exported().borrow().len()];
     assert!(sizes.iter().all(|size| *size < 1_000), "{sizes:?}");
     assert_eq!(used.map(|kind| kind.observe(&client)), [Some(7); 2]);
+}
+
+#[tokio::test]
+async fn an_only_gateway_replaces_the_policies_of_an_earlier_release() {
+    let registry = Registry::new(8, Vec::new(), Log::new());
+    let sidecar = Sidecar::start(None, &registry, 0).unwrap();
+    set(&mut sidecar.connect(&registry, 0), Kind::Access, 90, 7);
+    for count in [1, 3] {
+        let mut saved = sidecar.state_after(Exit::RolledBack).unwrap();
+        let mut attached = registry.attached(0);
+        saved.gateways.truncate(count);
+        attached.gateways.truncate(count);
+        let mut state = RestoredState::from(saved);
+        state.attach(&registry.origin(0), &attached).unwrap();
+        let held = state.store.access.get(&service()).unwrap();
+        assert_eq!(held.revision_in(state.store.incarnations.current()).is_none(), count == 1);
+    }
 }
