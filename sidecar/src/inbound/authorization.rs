@@ -112,7 +112,6 @@ impl<'a> CallPolicies<'a> {
 
     /// Decides on a new call.
     pub(super) fn admit(&self, policy: &Arc<InboundPolicy>, wanted: PortAccess<'_>) -> Verdict {
-        self.check_connection()?;
         let named = self.evaluate_named(policy, wanted)?;
         self.check_network_policies(policy)?;
         if !self.can_decide(policy) {
@@ -121,8 +120,9 @@ impl<'a> CallPolicies<'a> {
         Ok(named.or(self.evaluate_port(policy, wanted)?))
     }
 
-    /// Only a meshed caller can move to another endpoint.
-    fn check_connection(&self) -> Result<(), StreamRefusal> {
+    /// Refuses a call that should move to another endpoint. Only a meshed caller can, and only
+    /// before its call is accepted.
+    pub(super) fn check_connection(&self) -> Result<(), StreamRefusal> {
         let InboundCaller::Meshed(peer, _) = self.call.caller else { return Ok(()) };
         // keep serving clients that may not have learned of the drain yet
         if self.call.inbound.drain.is_closed() {
@@ -238,6 +238,7 @@ impl<'a> CallPolicies<'a> {
 
 /// Decides on a new connection or flow.
 pub(super) fn authorize_opaque(call: &InboundCall<'_>) -> Verdict {
+    CallPolicies::of(call).check_connection()?;
     let denial =
         CallPolicies::of(call).admit(&call.inbound.current_policy(), PortAccess::Opaque)?;
     tracing::debug!(dry_run_denies = denial.is_some(), "authorized");

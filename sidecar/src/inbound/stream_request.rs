@@ -78,6 +78,12 @@ pub(super) async fn serve_stream_request(
         // a fallback in case the client's cancellation does not arrive
         () = wait_until(deadline) => Box::pin(responder.deadline_exceeded(access)).await,
     }
+    if responder.is_aborted()
+        && let Some(upload) = &request.upload
+    {
+        // it would wait for an application that has stopped reading
+        upload.abort();
+    }
     supervise_upload(&call, &mut request).await;
     half_close.record(access);
     access.meter.add_from_mesh(usize::try_from(received.load(Relaxed)).unwrap_or(usize::MAX));
@@ -92,6 +98,7 @@ async fn read_request(
     reader: &mut MessageReader<DataRecvStream>,
     access: &mut AccessLogEntry,
 ) -> Result<(InboundRequest, Option<Instant>), StreamRefusal> {
+    CallPolicies::of(call).check_connection()?;
     CallPolicies::of(call).admit(&call.inbound.current_policy(), PortAccess::Opening)?;
     let head = timeout(HEADER_TIMEOUT, reader.head::<RequestHead>()).await;
     let head =

@@ -148,7 +148,19 @@ impl<'a> Admission<'a> {
                 set_time_left(&mut self.request.head.headers, left);
             }
         }
-        self.authenticate().await
+        let authenticated = self.authenticate().await;
+        let may_be_servers_token =
+            self.callers_headers.is_some() && self.request.with_callers_token.is_none();
+        if authenticated.is_err() && may_be_servers_token && self.has_older_defaults() {
+            tracing::debug!("leaving the authorization server's token to the application");
+            self.request.with_callers_token = self.callers_headers.clone();
+            return self.authenticate().await;
+        }
+        authenticated
+    }
+
+    fn has_older_defaults(&self) -> bool {
+        *self.call.inbound.defaults.borrow() < Defaults::V0_3
     }
 
     async fn run_checks(
@@ -156,14 +168,14 @@ impl<'a> Admission<'a> {
         checks: &ExternalChecks,
         access: &mut AccessLogEntry,
     ) -> Result<(), RequestFailure> {
+        let has_older_defaults = self.has_older_defaults();
         let headers = &mut self.request.head.headers;
         match &self.callers_headers {
             Some(original) => headers.clone_from(original),
             None => self.callers_headers = Some(Box::new(headers.clone())),
         }
         // With older defaults, a server's token counts only if the caller has sent none.
-        let keeps_token = *self.call.inbound.defaults.borrow() < Defaults::V0_3
-            && !matches!(bearer(headers), Ok(None));
+        let keeps_token = has_older_defaults && !matches!(bearer(headers), Ok(None));
         self.request.with_callers_token = keeps_token.then(|| Box::new(headers.clone()));
         // first, so that no server sees forged values, and none loses its own
         checks.remove_unchecked_headers(headers);

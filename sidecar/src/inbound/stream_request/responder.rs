@@ -178,6 +178,10 @@ impl<'a> StreamResponder<'a> {
         self.abort(CloseCode::Done);
     }
 
+    pub(super) fn is_aborted(&self) -> bool {
+        self.progress == Progress::Aborted
+    }
+
     /// Waits until the peer has everything.
     pub(super) async fn close(self) {
         if self.progress != Progress::Aborted {

@@ -48,13 +48,15 @@ async fn a_request_that_is_denied_for_a_header_of_the_server_never_arrives() {
 }
 
 #[tokio::test]
-async fn older_defaults_let_a_server_replace_a_valid_token_with_any_other() {
+async fn older_defaults_let_a_server_add_a_token_that_no_policy_trusts() {
     let (world, _) = start(&[]).await;
     for (has_new_defaults, expected) in [(false, Outcome::Served), (true, Outcome::InvalidToken)] {
         world.apply(&Scenario { has_new_defaults, ..with_server(&[ONLY_ADMIN]) });
         let call = Call::new(Via::Mesh, "expired");
-        assert_eq!(world.call(call).await, Outcome::InvalidToken);
+        assert_ne!(world.call(call).await, Outcome::Served);
         assert_eq!(world.call(Call { token: Some("admin"), ..call }).await, expected);
+        world.apply(&Scenario { has_new_defaults, ..with_server(&[ALLOW]) });
+        assert_eq!(world.call(call).await, expected);
     }
 }
 
@@ -100,6 +102,22 @@ async fn a_policy_that_arrives_during_the_check_decides() {
             assert_eq!(recorder.take(), received.as_slice(), "{via:?} {after:?}");
         }
     }
+}
+
+#[tokio::test]
+async fn a_drain_lets_a_request_finish_its_check() {
+    let (world, _) = start(&[ALLOW]).await;
+    let paused = world.auth.pause.lock().await;
+    let drain = async {
+        until("the check", || world.auth.asked() > 0).await;
+        let resume = async {
+            until("the drain", || world.pod.server.drain().is_closed()).await;
+            drop(paused);
+        };
+        tokio::join!(world.pod.server.trigger.drain(SOON), resume)
+    };
+    let (outcome, _) = tokio::join!(world.call(Call::new(Via::Mesh, "admin")), drain);
+    assert_eq!(outcome, Outcome::Served);
 }
 
 /// Whether a socket is waiting for the answer to its SYN to `port` of [`POD`].

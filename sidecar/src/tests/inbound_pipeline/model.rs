@@ -178,7 +178,8 @@ impl Scenario {
                 require(call.cookie.is_some(), Outcome::ServerDenied)?;
                 require(call.cookie != Some("crash"), Outcome::ServerFailed)?;
                 group = call.cookie;
-                if sets_token && !keeps_own {
+                let is_ignored = !self.has_new_defaults && self.subject(call.cookie).is_err();
+                if sets_token && !keeps_own && !is_ignored {
                     token = call.cookie;
                 }
             }
