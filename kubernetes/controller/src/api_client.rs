@@ -4,7 +4,7 @@
 //! therefore ask the server to end them early, and resume without listing again.
 
 use causeway_model::Backoff;
-use kube::runtime::utils::{self, ResetTimerBackoff};
+use kube::runtime::utils;
 use kube::runtime::watcher;
 use kube::{Client, Config};
 use std::time::Duration;
@@ -39,7 +39,7 @@ pub(crate) fn watch_config() -> watcher::Config {
 /// default reaches a minute during an outage of the API server.
 pub(crate) fn watch_backoff() -> impl utils::Backoff {
     let (min, max) = WATCH_RETRY;
-    ResetTimerBackoff::new(ApiWatchBackoff(Backoff::new(min, max)), READ_TIMEOUT)
+    ApiWatchBackoff(Backoff::new(min, max))
 }
 
 struct ApiWatchBackoff(Backoff);
@@ -53,9 +53,8 @@ impl Iterator for ApiWatchBackoff {
 }
 
 impl utils::Backoff for ApiWatchBackoff {
-    fn reset(&mut self) {
-        self.0.reset();
-    }
+    /// Does nothing: kube calls this before every list, even one that keeps failing.
+    fn reset(&mut self) {}
 }
 
 #[cfg(test)]
