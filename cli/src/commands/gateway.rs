@@ -20,11 +20,13 @@ const AFTER_HELP: &str = "Every flag is also a key in the configuration file, wi
     The admin API uses TCP and is for operators only.\n\nExamples:\n  causeway gateway --config \
     /etc/causeway/gateway.toml --check\n\n  # the first gateway of a cluster\n  causeway gateway \
     --cluster iad --region us-ashburn-1 --zone AD-1 \\\n      --data-dir /var/lib/causeway \
-    --listen 10.0.1.10:7443 \\\n      --admin 10.0.1.10:7444\n\n  # an additional gateway, reached \
+    --listen 10.0.1.10:7443 \\\n      --admin 10.0.1.10:7444 --defaults 0.3\n\n  \
+    # an additional gateway, reached \
     at addresses other than its own\n  causeway gateway --cluster iad --region us-ashburn-1 --zone \
     AD-2 \\\n      --data-dir /var/lib/causeway --listen [::]:7443 \\\n      --advertise \
     cluster=10.0.2.10:7443 --advertise link=gw2.example.org:7443 \\\n      --join-file \
-    gateway.token\n\nTo create a token for an additional gateway: `causeway token create --role \
+    gateway.token --defaults 0.3\n\n\
+    To create a token for an additional gateway: `causeway token create --role \
     gateway > gateway.token`";
 
 #[derive(Debug, clap::Args)]

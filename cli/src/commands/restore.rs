@@ -54,6 +54,7 @@ impl Args {
             restored.cluster,
             self.data_dir.display()
         ));
+        output::note("# add the --defaults that the cluster had, or it switches to 0.2");
         Ok(())
     }
 }
