@@ -42,8 +42,8 @@ impl RestoredState {
             // virtual addresses stay, because the application may still use them
             self.lookups.services.clear();
         }
-        // Earlier releases kept their policies when the cluster was rebuilt, and that revision would
-        // block the new ones. An only gateway cannot lag, so it may replace them.
+        // Earlier releases kept their policies when the cluster was rebuilt, and that revision
+        // would block the new ones. An only gateway cannot lag, so it may replace them.
         let is_alone = |all: &[GatewayFacts]| matches!(all, [only] if only.node == origin.node);
         if incarnation == Incarnation(0)
             && is_alone(self.store.gateways.value())
