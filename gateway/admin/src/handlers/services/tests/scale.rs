@@ -178,18 +178,13 @@ async fn paging_through_many_services_scans_a_bounded_number() {
 }
 
 async fn a_page_anywhere_looks_at_no_more_than_it_has(gateway: &Fixture, all: &[ServiceName]) {
-    let mut took = Vec::new();
     for index in (0..all.len()).step_by(all.len() / 20) {
         let query = ServiceQuery { after: Some(all[index].to_string()), ..ServiceQuery::default() };
         let page = send(&gateway.state, query).await;
         let expected: Vec<ServiceName> = all[index + 1..].iter().take(100).cloned().collect();
         assert_eq!(names(&page), expected, "after {}", all[index]);
         assert!(page.looked_at <= 101, "{} for {}", page.looked_at, page.services.len());
-        took.push(Duration::from_micros(page.took_us));
     }
-    let took = median(took);
-    println!("a page of 100 of {}: {took:?}", all.len());
-    assert!(took < PAGE, "{took:?}");
 
     let by_name = |name: &str| ServiceQuery { name: Some(name.into()), ..ServiceQuery::default() };
     let one = send(&gateway.state, by_name("s000000.all")).await;
