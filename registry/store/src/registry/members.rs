@@ -190,6 +190,7 @@ impl Registry {
         }
         let voters = self.voters();
         if voters.contains(&node) {
+            self.wait_for_first_replies(node, deadline).await;
             let rest = voters_after_removal(&voters, node, self.inner.node, &self.candidates());
             let rest = rest.filter(|rest| {
                 node != self.inner.node || rest.iter().any(|&one| self.is_caught_up(one))
@@ -210,6 +211,17 @@ impl Registry {
         self.change(ChangeMembers::RemoveNodes(BTreeSet::from([node.0])), deadline).await?;
         self.inner.tracker.remove(node);
         Ok(())
+    }
+
+    /// A new leader would take a member that has not replied yet for an absent one.
+    async fn wait_for_first_replies(&self, except: NodeId, deadline: Instant) {
+        let give_up = deadline.min(Instant::now() + self.inner.timing.leaderless_timeout());
+        let replied = self.wait_for(|metrics| {
+            let mut members = metrics.replication.iter().flatten();
+            members.all(|(&node, matched)| node == except.0 || matched.is_some())
+        });
+        // a member that is really absent must not prevent the change
+        let _ = timeout_at(give_up, replied).await;
     }
 
     async fn change_voters(
@@ -324,6 +336,16 @@ impl Registry {
         self.group().membership().get_node(&node.0).copied()
     }
 
+    /// The engine replies before it publishes its state, on which the next change is decided.
+    async fn wait_until_shown(&self, index: u64, deadline: Instant) -> Result<(), ProposeError> {
+        let shown = self.wait_for(|metrics| {
+            metrics.committed_membership_config.log_id().is_some_and(|id| id.index >= index)
+        });
+        let shown = timeout_at(deadline, shown).await;
+        shown
+            .map_err(|_| ProposeError::timeout("the new membership did not take effect in time"))?
+    }
+
     /// Applies one change, waiting for earlier ones to finish.
     async fn change(
         &self,
@@ -339,7 +361,7 @@ impl Registry {
                 return Err(ProposeError::Timeout { cause }.into());
             };
             match changed {
-                Ok(_) => return Ok(()),
+                Ok(done) => return Ok(self.wait_until_shown(done.log_id.index, deadline).await?),
                 // slow voters renew the lease with their next reply
                 Err(RaftError::APIError(ClientWriteError::ForwardToLeader(refusal)))
                     if refusal.reason == ForwardReason::LeaseExpired

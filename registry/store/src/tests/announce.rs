@@ -7,7 +7,7 @@ use causeway_catalog::{CommandBody, NameGateway};
 use causeway_model::NodeId;
 use std::sync::Arc;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_command_is_refused_until_every_member_supports_it() {
     let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     let mesh = Arc::new(Mesh::default());
@@ -75,17 +75,17 @@ async fn propose_without_node_3(its_commands: Option<Vec<u16>>) -> Result<(), Pr
     group.node(2).propose(name).await.map(drop)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_majority_that_restarts_accepts_every_command() {
     propose_without_node_3(Some(CommandBody::announced())).await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_member_that_is_absent_since_before_an_upgrade_blocks_nothing() {
     propose_without_node_3(None).await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn an_absent_member_of_an_older_release_is_remembered() {
     let error = propose_without_node_3(Some((1..=36).collect())).await.unwrap_err();
     assert!(matches!(error, ProposeError::MemberTooOld { node: NodeId(3), .. }), "{error}");

@@ -44,7 +44,7 @@ async fn port_when_alone(image: &TempDir, node: u64) -> Option<u16> {
     found
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_member_returns_with_a_change_that_was_just_acknowledged() {
     let group = group().await;
     for value in 2..8 {
@@ -60,7 +60,7 @@ async fn every_member_returns_with_a_change_that_was_just_acknowledged() {
     group.stop(&[1, 2, 3, 4]).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn silent_members_do_not_fail_a_change() {
     let group = group().await;
     group.mesh.cut(3, Cut::Swallowed);

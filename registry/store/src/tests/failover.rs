@@ -7,8 +7,9 @@ use causeway_model::Revision;
 use causeway_wire::peer::RegistryMethod;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
 /// A write loop through one node. Each write sets a different number.
 struct Writer {
@@ -69,6 +70,13 @@ impl Writer {
     }
 }
 
+/// A paused clock advances under a write loop only if replies take time.
+async fn group_with_latency(count: u64) -> Voters {
+    let group = Voters::new(count).await;
+    *group.mesh.delay.lock().unwrap() = Duration::from_millis(2);
+    group
+}
+
 /// Asserts that every acknowledged write is in the audit log of `registry`, as far back as that log
 /// goes.
 fn assert_kept(written: &Written, registry: &Registry) {
@@ -85,9 +93,9 @@ fn assert_kept(written: &Written, registry: &Registry) {
     assert!(port(registry).unwrap() >= last.0);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_leader_is_killed_under_a_write_loop() {
-    let mut group = Voters::new(4).await;
+    let mut group = group_with_latency(4).await;
     let writer = Writer::start(group.node(4));
     writer.more(20).await;
     group.mesh.kill(1).await;
@@ -116,9 +124,9 @@ async fn a_leader_is_killed_under_a_write_loop() {
     group.stop(&[1, 2, 3, 4]).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn follower_restarts_do_not_block_writes() {
-    let mut group = Voters::new(3).await;
+    let mut group = group_with_latency(3).await;
     let writer = Writer::start(group.node(1));
     for node in [2, 3, 2] {
         writer.more(10).await;
@@ -139,7 +147,7 @@ async fn follower_restarts_do_not_block_writes() {
     group.stop(&[1, 2, 3]).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_leader_that_cannot_send_is_replaced() {
     let group = Voters::new(4).await;
     // The leader can receive but not send.
@@ -157,7 +165,7 @@ async fn a_leader_that_cannot_send_is_replaced() {
     group.stop(&[1, 2, 3, 4]).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_leader_that_cannot_receive_acknowledges_nothing() {
     let group = Voters::new(3).await;
     // The leader can send but gets no responses, so it cannot reach a majority.
@@ -178,17 +186,17 @@ async fn a_leader_that_cannot_receive_acknowledges_nothing() {
     group.stop(&[1, 2, 3]).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn one_broken_link_between_voters_is_survived() {
-    let group = Voters::new(3).await;
+    let group = group_with_latency(3).await;
     group.mesh.cut_one_way(1, 3, true);
     group.mesh.cut_one_way(3, 1, true);
     let writer = Writer::start(group.node(2));
     writer.more(30).await;
     let written = writer.end().await;
+    let end = group.node(2).current().await.unwrap().revision();
     group.mesh.cut_one_way(1, 3, false);
     group.mesh.cut_one_way(3, 1, false);
-    let end = group.node(2).current().await.unwrap().revision();
     for node in 1..=3 {
         group.node(node).wait_applied(end, SOON).await.unwrap();
         assert_kept(&written, group.node(node));
@@ -196,9 +204,9 @@ async fn one_broken_link_between_voters_is_survived() {
     group.stop(&[1, 2, 3]).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_member_far_behind_gets_a_snapshot() {
-    let group = Voters::new(4).await;
+    let group = group_with_latency(4).await;
     for slow in [4, 3] {
         group.mesh.cut(slow, Cut::Swallowed);
         let writer = Writer::start(group.node(2));
@@ -208,9 +216,9 @@ async fn a_member_far_behind_gets_a_snapshot() {
             group.node(1).status().snapshot.0 > group.node(slow).revision().0 + 60
         })
         .await;
+        let end = group.node(1).current().await.unwrap().revision();
         group.mesh.seen.lock().unwrap().clear();
         group.mesh.heal(slow);
-        let end = group.node(1).current().await.unwrap().revision();
         group.node(slow).wait_applied(end, SOON).await.unwrap();
         // A partitioned voter may return with a newer term and depose the leader.
         let mut seen = group.mesh.seen.lock().unwrap().clone().into_iter();
@@ -220,7 +228,7 @@ async fn a_member_far_behind_gets_a_snapshot() {
     group.stop(&[1, 2, 3, 4]).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn replies_that_are_slower_than_the_heartbeat_count() {
     let group = Voters::new(3).await;
     group.caught_up().await;
@@ -234,7 +242,7 @@ async fn replies_that_are_slower_than_the_heartbeat_count() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn replies_that_are_slower_than_the_lease_count() {
     let group = Voters::new(3).await;
     group.caught_up().await;

@@ -6,8 +6,9 @@ use causeway_catalog::CommandOutcome;
 use causeway_model::{NodeId, Revision};
 use causeway_wire::peer::RegistryMethod;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tempfile::TempDir;
+use tokio::time::Instant;
 
 struct Group {
     mesh: Arc<Mesh>,
@@ -57,7 +58,7 @@ impl Group {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn learners_replicate_and_forward_proposals() {
     let group = Group::new().await;
     let [one, two, three] = &group.nodes[..] else { panic!("three nodes") };
@@ -83,7 +84,7 @@ async fn learners_replicate_and_forward_proposals() {
     group.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn without_the_voter_writes_fail_fast_and_reads_continue() {
     for how in [Cut::Refused, Cut::Swallowed] {
         let group = Group::new().await;
@@ -110,7 +111,7 @@ async fn without_the_voter_writes_fail_fast_and_reads_continue() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_voter_that_is_restarted_leads_again() {
     let mut group = Group::new().await;
     group.mesh.stop(1).await;
@@ -123,7 +124,7 @@ async fn a_voter_that_is_restarted_leads_again() {
     group.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_learner_restarts_from_disk_without_a_leader() {
     let mut group = Group::new().await;
     let done = group.nodes[0].propose(set_port(2)).await.unwrap();
@@ -139,7 +140,7 @@ async fn a_learner_restarts_from_disk_without_a_leader() {
     group.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_learner_that_lost_its_disk_is_resynced() {
     let mut group = Group::new().await;
     let done = group.nodes[0].propose(set_port(2)).await.unwrap();
@@ -165,7 +166,7 @@ async fn until_snapshot(registry: &Registry, revision: Revision) {
     panic!("no snapshot at {revision} after a thousand changes");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_new_member_gets_a_chunked_snapshot_after_compaction() {
     let mesh = Arc::new(Mesh::default());
     let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
@@ -197,7 +198,7 @@ async fn a_new_member_gets_a_chunked_snapshot_after_compaction() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_long_backlog_is_sent_in_calls_of_bounded_size() {
     // Each call must complete within a heartbeat, and a debug build is slow with large ones.
     let [heartbeat, election_min, election_max] = [1, 2, 3].map(Duration::from_secs);
@@ -212,7 +213,7 @@ async fn a_long_backlog_is_sent_in_calls_of_bounded_size() {
     group.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn learners_join_by_themselves_and_leave() {
     let group = Group::new().await;
     let one = &group.nodes[0];

@@ -59,7 +59,7 @@ async fn begin_change(group: &Voters, nodes: &[u64]) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_change_whose_leader_died_half_way_is_completed_by_the_next_one() {
     let mut group = Voters::alone(3).await;
     let nodes = [1, 2, 3];

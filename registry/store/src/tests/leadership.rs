@@ -21,7 +21,7 @@ async fn add_as_leader(registry: &Registry) -> Result<(), LeaderError> {
     registry.change_members(&MemberChange::Add(NodeId(9)), Instant::now() + SOON).await
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_idle_leader_calls_a_member_about_nine_times_per_second() {
     let group = Voters::alone(2).await;
     let calls = || *group.mesh.calls.lock().unwrap();
@@ -33,7 +33,7 @@ async fn an_idle_leader_calls_a_member_about_nine_times_per_second() {
     group.stop(&[1, 2]).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_membership_change_waits_for_an_expired_lease() {
     let group = Voters::new(3).await;
     let drop_replies = |cut| (2..=3).for_each(|node| group.mesh.cut_one_way(node, 1, cut));
@@ -46,7 +46,7 @@ async fn a_membership_change_waits_for_an_expired_lease() {
     group.stop(&[1, 2, 3]).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_discarded_membership_change_is_left_to_the_next_leader() {
     let group = Voters::new(3).await;
     group.caught_up().await;
@@ -86,7 +86,7 @@ async fn log_of_only_voter(registry: &Registry, is_lost: bool) -> [LogEntry; 1] 
     })]
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_only_voter_takes_over_unless_the_vote_belongs_to_a_lost_disk() {
     for is_lost in [false, true] {
         let dir = tempfile::tempdir().unwrap();

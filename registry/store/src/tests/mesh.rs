@@ -38,6 +38,8 @@ pub(super) struct Mesh {
     one_way: Mutex<HashSet<(NodeId, NodeId)>>,
     /// How long each reply takes.
     pub(super) delay: Mutex<Duration>,
+    /// How much longer the replies of single nodes take.
+    pub(super) extra_delay: Mutex<HashMap<NodeId, Duration>>,
     /// The nodes that refuse transfer requests, as release 0.1 does.
     pub(super) without_transfer: Mutex<BTreeSet<NodeId>>,
     /// The number of calls so far.
@@ -77,7 +79,8 @@ impl RaftTransport for Port {
                     Err(RaftCallError::Timeout)
                 }
                 Ok(node) => {
-                    let delay = *mesh.delay.lock().unwrap();
+                    let extra = mesh.extra_delay.lock().unwrap().get(&to).copied();
+                    let delay = *mesh.delay.lock().unwrap() + extra.unwrap_or_default();
                     let call = tokio::spawn(async move {
                         let reply = node.handle_call(from, method, body).await;
                         if !delay.is_zero() {

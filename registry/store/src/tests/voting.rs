@@ -6,8 +6,9 @@ use crate::{RaftTiming, Registry, RegistryRole, StoreConfig};
 use causeway_model::{GatewayRole, NodeId, Revision};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tempfile::TempDir;
+use tokio::time::Instant;
 
 pub(super) fn ids(nodes: &[u64]) -> BTreeSet<NodeId> {
     nodes.iter().copied().map(NodeId).collect()
@@ -39,6 +40,7 @@ impl Voters {
         for node in 2..=count {
             group.node(1).propose(admit(node, GatewayRole::Gateway)).await.unwrap();
             group.node(1).add_learner(NodeId(node)).await.unwrap();
+            assert!(group.node(1).members().iter().any(|member| member.node == NodeId(node)));
         }
         group.caught_up().await;
         group
@@ -86,7 +88,7 @@ impl Voters {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn learners_become_voters_and_back() {
     let group = Voters::alone(5).await;
     let one = group.node(1);
@@ -120,7 +122,7 @@ async fn learners_become_voters_and_back() {
     group.stop(&[1, 2, 3, 4, 5]).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_member_that_could_block_the_group_is_not_promoted() {
     let group = Voters::alone(4).await;
     let one = group.node(1);
@@ -145,7 +147,7 @@ async fn a_member_that_could_block_the_group_is_not_promoted() {
     group.stop(&[1, 2, 3, 4]).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn leadership_transfers_within_a_second() {
     let group = Voters::new(4).await;
     let mut leader = 1;
@@ -180,7 +182,16 @@ async fn there_is_no_handover_without_a_second_process() {
     group.stop(&[1, 2]).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+async fn a_slow_learner_replaces_a_removed_leader() {
+    let group = Voters::new(4).await;
+    group.mesh.extra_delay.lock().unwrap().insert(NodeId(4), Duration::from_millis(200));
+    group.node(1).remove_member(NodeId(1)).await.unwrap();
+    let leader = group.leader(&[2, 3, 4]).await;
+    assert_eq!(group.node(leader).voters(), ids(&[2, 3, 4]));
+}
+
+#[tokio::test(start_paused = true)]
 async fn live_dead_and_leading_voters_can_be_removed() {
     let group = Voters::new(5).await;
     // Removing a dead voter promotes the up-to-date learner.
@@ -211,7 +222,7 @@ async fn live_dead_and_leading_voters_can_be_removed() {
     group.stop(&[1, 3, 4, 5]).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_voter_that_lost_its_disk_is_excluded_until_added_again() {
     let mut group = Voters::new(3).await;
     group.mesh.kill(3).await;
@@ -250,7 +261,7 @@ async fn a_voter_that_lost_its_disk_is_excluded_until_added_again() {
     group.stop(&[1, 2, 3]).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_demoted_voter_rejoins_after_losing_its_disk() {
     let mut group = Voters::new(4).await;
     group.node(1).set_voters(ids(&[1, 2, 4])).await.unwrap();
@@ -265,7 +276,7 @@ async fn a_demoted_voter_rejoins_after_losing_its_disk() {
     group.stop(&[1, 2, 3, 4]).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_longer_election_timeout_lets_slow_voters_elect_a_leader() {
     let mut group = Voters::new(3).await;
     group.caught_up().await;
@@ -283,7 +294,7 @@ async fn a_longer_election_timeout_lets_slow_voters_elect_a_leader() {
     group.node(leader).transfer_leadership().await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn leadership_transfers_to_a_member_that_knows_only_ordinary_elections() {
     let group = Voters::new(3).await;
     *group.mesh.without_transfer.lock().unwrap() = ids(&[2, 3]);
@@ -293,7 +304,7 @@ async fn leadership_transfers_to_a_member_that_knows_only_ordinary_elections() {
     group.stop(&[1, 2, 3]).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_failed_transfer_does_not_leave_the_group_without_a_leader() {
     let group = Voters::new(3).await;
     group.caught_up().await;
