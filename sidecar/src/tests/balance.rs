@@ -112,9 +112,10 @@ async fn equal_endpoints_get_equal_shares() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_refusing_endpoint_is_ejected_and_tried_again() {
-    let gone = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    // it refuses connections, and no other test can get its port
+    let gone = tokio::net::TcpSocket::new_v4().unwrap();
+    gone.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let addr = gone.local_addr().unwrap();
-    drop(gone);
     let [one, two, three, _] = echoes().await;
     let many = many(&[1, 1, 1, 1], &[one, two, three, addr]).await;
     connected(&many, 1, 10..14).await;
@@ -133,7 +134,7 @@ async fn a_refusing_endpoint_is_ejected_and_tried_again() {
     let retries = many.client.value("causeway_sidecar_retries_total");
     assert!(retries <= ejections, "{retries} retries, {ejections} ejections");
 
-    let listener = tokio::net::TcpListener::bind(addr).await.unwrap();
+    let listener = gone.listen(128).unwrap();
     tokio::spawn(async move {
         while let Ok((tcp, _)) = listener.accept().await {
             let _ = tcp.writable().await;
