@@ -196,11 +196,16 @@ impl AccessPolicy {
     /// Whether a deny rule matches on a [nested](ClaimName::is_nested) claim. Earlier releases
     /// treat such a name literally and would deny no one.
     pub fn denies_by_nested_claims(&self) -> bool {
+        self.denied_claims().any(ClaimName::is_nested)
+    }
+
+    /// The claims that deny rules match on.
+    pub fn denied_claims(&self) -> impl Iterator<Item = &ClaimName> {
         let denying = self.0.rules.iter().filter(|rule| rule.action == AccessAction::Deny);
         denying
             .filter_map(|rule| rule.when.as_ref())
             .flat_map(AccessConditions::claims)
-            .any(|(name, _)| name.is_nested())
+            .map(|(name, _)| name)
     }
 
     /// The trusted issuers of end-user tokens, without duplicates. Rules see only claims from these

@@ -40,6 +40,8 @@ pub(super) struct RejectedToken {
     pub(super) reason: ReasonCode,
     /// Details for the operator.
     pub(super) detail: String,
+    /// It is not a JWT of a trusted issuer for a trusted audience.
+    pub(super) is_for_someone_else: bool,
     /// Waits for a pending refresh of the issuer's keys, and returns whether new keys arrived.
     key_refresh: Option<KeyRefresh>,
 }
@@ -48,7 +50,7 @@ type KeyRefresh = Pin<Box<dyn Future<Output = bool> + Send>>;
 
 impl RejectedToken {
     fn new(reason: ReasonCode, detail: String) -> Self {
-        Self { reason, detail, key_refresh: None }
+        Self { reason, detail, is_for_someone_else: false, key_refresh: None }
     }
 
     /// Merges the rejections by two key sets, and waits for refreshes of both. An error from a set
@@ -68,7 +70,8 @@ impl RejectedToken {
             }) as KeyRefresh),
             (one, other) => one.or(other),
         };
-        Self { key_refresh, ..why }
+        let is_for_someone_else = why.is_for_someone_else && other.is_for_someone_else;
+        Self { is_for_someone_else, key_refresh, ..why }
     }
 
     /// The reason and text for the response to the client.
@@ -87,7 +90,14 @@ impl RejectedToken {
 
 impl From<JwtError> for RejectedToken {
     fn from(error: JwtError) -> Self {
-        Self::new(error.reason(), error.to_string())
+        let is_for_someone_else = matches!(
+            error,
+            JwtError::Malformed { .. }
+                | JwtError::WrongIssuer { .. }
+                | JwtError::WrongAudience { .. }
+                | JwtError::Claim { claim: "iss" | "aud", .. }
+        );
+        Self { is_for_someone_else, ..Self::new(error.reason(), error.to_string()) }
     }
 }
 

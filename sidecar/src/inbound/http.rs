@@ -40,7 +40,7 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
-use upstream::Upstream;
+use upstream::{StreamPermit, Upstream};
 
 /// Well below the default connect timeout, and above a normal authorization check.
 const SLOW_DECISION: Duration = Duration::from_millis(500);
@@ -88,11 +88,12 @@ pub(super) async fn serve_request(
     access: &mut AccessLogEntry,
 ) -> Result<(), RequestFailure> {
     let mut admission = Admission::new(call, request);
-    if admission.may_ask_servers() {
-        Box::pin(decide_with_progress(&mut admission, responder, access)).await?;
+    let _permit = if admission.may_ask_servers() {
+        Box::pin(decide_with_progress(call, &mut admission, responder, access)).await?
     } else {
         admission.decide(access).await?;
-    }
+        Upstream::reserve(call)?
+    };
     let mut upstream = Upstream::select(call, admission.request())?;
     let replay_interest = Arc::new(());
     let mut body = ReplayBody::new(access.watch_upload(body), &replay_interest);
@@ -145,17 +146,22 @@ pub(super) async fn serve_request(
 
 /// Reports progress during a slow decision, which would otherwise end at the caller's connect
 /// timeout instead of the authorization server's.
-async fn decide_with_progress(
+async fn decide_with_progress<'a>(
+    call: &'a InboundCall<'a>,
     admission: &mut Admission<'_>,
     responder: &mut impl Responder,
     access: &mut AccessLogEntry,
-) -> Result<(), RequestFailure> {
+) -> Result<StreamPermit<'a>, RequestFailure> {
     let mut decision = pin!(admission.decide(access));
     if let Ok(decided) = timeout(SLOW_DECISION, &mut decision).await {
-        return decided;
+        decided?;
+        return Ok(Upstream::reserve(call)?);
     }
+    // after progress, the caller cannot try another endpoint
+    let permit = Upstream::reserve(call)?;
     responder.send_progress(Vec::new()).await;
-    decision.await
+    decision.await?;
+    Ok(permit)
 }
 
 /// Builds the request for a connection that uses `negotiated`.

@@ -151,12 +151,35 @@ impl<'a> Admission<'a> {
         let authenticated = self.authenticate().await;
         let may_be_servers_token =
             self.callers_headers.is_some() && self.request.with_callers_token.is_none();
-        if authenticated.is_err() && may_be_servers_token && self.has_older_defaults() {
+        if authenticated.is_err()
+            && may_be_servers_token
+            && self.has_older_defaults()
+            && !self.may_deny_rejected_token()
+        {
             tracing::debug!("leaving the authorization server's token to the application");
             self.request.with_callers_token = self.callers_headers.clone();
             return self.authenticate().await;
         }
         authenticated
+    }
+
+    /// Whether the rejected token is meant for a policy that denies by claims. To ignore it
+    /// would let a denied user in, for example while the issuer's keys are unavailable.
+    fn may_deny_rejected_token(&self) -> bool {
+        let verifier = &self.call.inbound.end_users;
+        let headers = self.request.token_headers();
+        let mut may_deny = false;
+        CallPolicies::of(self.call).for_each_service(&self.policy, |service, _, mode| {
+            let denies_by_claims = self.policy.jwt_policies(service).any(|(_, policy)| {
+                policy.mode() == AccessMode::Enforce && policy.denied_claims().next().is_some()
+            });
+            if mode == AccessMode::Enforce && denies_by_claims {
+                let verified = verifier.verify(&self.policy, service, headers, self.request.began);
+                may_deny |=
+                    verified.map_or_else(|why| !why.is_for_someone_else, |user| user.is_some());
+            }
+        });
+        may_deny
     }
 
     fn has_older_defaults(&self) -> bool {

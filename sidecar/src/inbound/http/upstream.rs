@@ -23,6 +23,9 @@ const MAX_SEND_ATTEMPTS: u32 = 4;
 /// How long to wait for a connection to become reusable after its response was read.
 const POOL_RETURN_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// An unmeshed caller has a permit for its whole connection instead.
+pub(super) type StreamPermit<'a> = Option<SemaphorePermit<'a>>;
+
 /// The application, as the destination of one request.
 pub(super) struct Upstream<'a> {
     call: &'a InboundCall<'a>,
@@ -36,11 +39,17 @@ pub(super) struct Upstream<'a> {
     /// Whether it has served a request before.
     is_pooled: bool,
     needs_new_connection: bool,
-    /// An unmeshed caller has a permit for its whole connection instead.
-    _permit: Option<SemaphorePermit<'a>>,
 }
 
 impl<'a> Upstream<'a> {
+    /// Counts a request toward the sidecar's limit of streams.
+    pub(super) fn reserve(call: &'a InboundCall<'a>) -> Result<StreamPermit<'a>, StreamRefusal> {
+        if call.is_unmeshed() {
+            return Ok(None);
+        }
+        Ok(Some(call.inbound.streams.try_acquire().map_err(|_| CloseCode::Overloaded)?))
+    }
+
     pub(super) fn select(
         call: &'a InboundCall<'a>,
         request: &InboundRequest,
@@ -54,7 +63,6 @@ impl<'a> Upstream<'a> {
             is_reused: false,
             is_pooled: false,
             needs_new_connection: false,
-            _permit: None,
         };
         let header = match call.caller {
             InboundCaller::Meshed(_, header) | InboundCaller::Ingress(_, header) => header,
@@ -62,7 +70,6 @@ impl<'a> Upstream<'a> {
                 return Ok(new(&unmeshed.pool, AppPoolKey::Pinned(unmeshed.to, 0)));
             }
         };
-        let permit = call.inbound.streams.try_acquire().map_err(|_| CloseCode::Overloaded)?;
         let app = &call.inbound.app;
         let own = app.addr(&header.service, header.port);
         let outside_server = match own {
@@ -74,7 +81,7 @@ impl<'a> Upstream<'a> {
             Some(id) if request.head.version != Version::HTTP_2 => AppPoolKey::Pinned(addr, id),
             _ => AppPoolKey::Shared(addr, call.source_ips().first().copied(), current_worker()),
         };
-        Ok(Self { outside_server, _permit: Some(permit), ..new(app.pool(), key) })
+        Ok(Self { outside_server, ..new(app.pool(), key) })
     }
 
     /// Whether other clients use the same connections.

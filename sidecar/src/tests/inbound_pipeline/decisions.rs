@@ -3,13 +3,14 @@
 use super::model::{ALLOW, Call, Check, DENY, Outcome, Rule, Scenario, Via, Wire};
 use super::recorder::Recorder;
 use super::world::World;
+use crate::quic_stream::StreamHalves;
 use crate::tests::mesh::{POD, SOON, until};
 use crate::tests::requests::text;
 use causeway_http::{MessageReader, RequestHead, ResponseHead, frame};
 use causeway_model::Protocol;
 use causeway_transport::read_frame;
-use causeway_wire::Message;
-use causeway_wire::data::{DataMessage, MAX_STREAM_HEADER, StreamHeader};
+use causeway_wire::data::{DataMessage, MAX_STREAM_HEADER, StreamAnswer, StreamHeader};
+use causeway_wire::{CloseCode, Message};
 use futures_util::future::join_all;
 use http::{Request, Version};
 use hyper_util::rt::TokioIo;
@@ -57,6 +58,9 @@ async fn older_defaults_let_a_server_add_a_token_that_no_policy_trusts() {
         assert_eq!(world.call(Call { token: Some("admin"), ..call }).await, expected);
         world.apply(&Scenario { has_new_defaults, ..with_server(&[ALLOW]) });
         assert_eq!(world.call(call).await, expected);
+        let rules = [Rule { subject: Some("expired"), ..DENY }, ALLOW];
+        world.apply(&Scenario { has_new_defaults, ..with_server(&rules) });
+        assert_eq!(world.call(call).await, Outcome::InvalidToken);
     }
 }
 
@@ -190,8 +194,17 @@ async fn a_denial_ends_an_upload_that_outlasts_its_response() {
     deny_during_upload("http://a.test/early").await;
 }
 
-async fn deny_during_upload(url: &str) {
-    let (world, _) = start(&[]).await;
+#[tokio::test]
+async fn an_overloaded_sidecar_refuses_before_it_accepts_a_slow_check() {
+    let (world, _) = start(&[ALLOW]).await;
+    let _paused = world.auth.pause.lock().await;
+    world.ingress.overload();
+    let (_stream, answer) = start_upload(&world, "http://a.test/orders").await;
+    assert_eq!(answer, StreamAnswer::Refused(CloseCode::Overloaded.code()).into());
+}
+
+/// Sends the head of a POST, and reads whether it is accepted.
+async fn start_upload(world: &World, url: &str) -> (StreamHalves, DataMessage) {
     let (mut send, mut recv) = world.ingress.open_stream();
     let header = StreamHeader {
         service: "new.shop".parse().unwrap(),
@@ -204,7 +217,13 @@ async fn deny_during_upload(url: &str) {
     let head = RequestHead::of(&mut request.unwrap()).unwrap();
     send.write_chunk(DataMessage::from(header).to_frame().unwrap()).await.unwrap();
     send.write_chunk(frame(&head).unwrap()).await.unwrap();
-    read_frame::<DataMessage>(&mut recv, MAX_STREAM_HEADER).await.unwrap();
+    let answer = read_frame(&mut recv, MAX_STREAM_HEADER).await.unwrap();
+    ((send, recv), answer)
+}
+
+async fn deny_during_upload(url: &str) {
+    let (world, _) = start(&[]).await;
+    let ((send, recv), _) = start_upload(&world, url).await;
     let mut reader = MessageReader::new(recv);
     assert_eq!(reader.head::<ResponseHead>().await.unwrap().status, 200);
     world.apply(&with_server(&[DENY]));

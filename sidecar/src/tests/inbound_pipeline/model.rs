@@ -178,7 +178,9 @@ impl Scenario {
                 require(call.cookie.is_some(), Outcome::ServerDenied)?;
                 require(call.cookie != Some("crash"), Outcome::ServerFailed)?;
                 group = call.cookie;
-                let is_ignored = !self.has_new_defaults && self.subject(call.cookie).is_err();
+                let may_deny = self.rules.iter().any(|rule| !rule.allows && rule.subject.is_some());
+                let is_ignored =
+                    !self.has_new_defaults && !may_deny && self.subject(call.cookie).is_err();
                 if sets_token && !keeps_own && !is_ignored {
                     token = call.cookie;
                 }

@@ -54,6 +54,11 @@ impl Ingress {
         Arc::new(self.node.inbound.local_ingress()).open()
     }
 
+    /// Uses up the limit of inbound streams.
+    pub(in crate::tests) fn overload(&self) {
+        self.node.inbound.streams.forget_permits(usize::MAX);
+    }
+
     /// First bytes that the passthrough listener accepts.
     pub(in crate::tests) fn client_hello(&self) -> Vec<u8> {
         let rule =
