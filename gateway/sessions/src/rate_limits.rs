@@ -90,7 +90,7 @@ impl SidecarRateLimits {
             ToGateway::Outside(report) => {
                 (&mut self.lists, units(report.rows.len(), ROWS_PER_UNIT))
             }
-            ToGateway::Register(_) => (&mut self.registrations, 1),
+            ToGateway::Register(_) | ToGateway::NewerRevisions(_) => (&mut self.registrations, 1),
             ToGateway::Renew(_) | ToGateway::Join(_) | ToGateway::Attest(_) => {
                 (&mut self.signatures, 1)
             }

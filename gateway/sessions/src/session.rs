@@ -6,6 +6,7 @@ mod assignments;
 mod configuration;
 mod edges;
 mod endpoint_lookup;
+mod newer_revisions;
 mod updates;
 mod vips;
 
@@ -25,7 +26,9 @@ use causeway_gateway_state::{
 };
 use causeway_identity::{CertificateDer, PeerTrust};
 use causeway_inventory::InventoryChange;
-use causeway_model::{ClusterId, Locality, ServiceHandle, ServiceName, SpiffeRole, WorkloadId};
+use causeway_model::{
+    ClusterId, Locality, Revision, ServiceHandle, ServiceName, SpiffeRole, WorkloadId,
+};
 use causeway_presence::WorkloadRow;
 use causeway_transport::Connection;
 use causeway_wire::addresses::{BalancingRules, MAX_ADDRESS_QUERIES, ServiceBalancing};
@@ -57,6 +60,8 @@ pub(crate) struct SidecarSession<'h> {
     feed: SessionFeed<'h>,
     sent: SentConfiguration,
     sent_edges: edges::SentEdges,
+    /// The newer revisions that the sidecar reports, and since when.
+    ahead_since: Option<([Revision; 2], Instant)>,
     limits: SidecarRateLimits,
     subscribed: BTreeSet<ServiceName>,
     /// The last view sent of each subscribed service.
@@ -116,6 +121,7 @@ impl<'h> SidecarSession<'h> {
             feed,
             sent: SentConfiguration::default(),
             sent_edges: edges::SentEdges::default(),
+            ahead_since: None,
             limits: SidecarRateLimits::new(),
             subscribed: BTreeSet::new(),
             sent_services: BTreeMap::new(),
@@ -338,6 +344,7 @@ impl<'h> SidecarSession<'h> {
                 self.feed.follow(ChangeTopic::NodePort, self.addresses.watched_ports());
                 self.send_addresses(&InventoryChange::default()).await
             }
+            ToGateway::NewerRevisions(report) => self.handle_newer_revisions(report).await,
             ToGateway::AskVip(ask) => self.handle_vip_request(ask).await,
             ToGateway::FindVip(find) => self.find_vip(find).await,
             ToGateway::FindEndpoint(find) => self.find_endpoint(find).await,

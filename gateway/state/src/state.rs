@@ -27,6 +27,7 @@ mod ingresses;
 mod links;
 mod lost_workloads;
 mod metrics;
+mod missed_policies;
 mod offered_ports;
 mod own_status;
 mod platform;
@@ -53,6 +54,7 @@ pub use connection_limits::{
 pub use descriptions::DescriptionMap;
 pub use links::{LinkTable, LinkedCluster, RefusedOffers};
 pub use metrics::{GatewayCollector, SessionMeter, SessionMetrics};
+pub use missed_policies::MissedPolicies;
 pub use own_status::OwnStatus;
 pub use platform::PlatformMirror;
 pub use replica::{ClusterReplica, TrustedDomains, command};
@@ -113,6 +115,8 @@ pub struct GatewayState {
     pub addresses: Arc<ObservedAddrs>,
     /// Views of services.
     pub services: Arc<ServiceViews>,
+    /// Policy changes that this replica lacks.
+    pub missed_policies: Arc<MissedPolicies>,
     /// Virtual addresses.
     pub vips: Arc<VipAllocator>,
     /// Cached attestor keys and evidence.
@@ -172,6 +176,7 @@ impl GatewayState {
             endpoint: Arc::new(endpoint),
             connections: Arc::new(ControlConnections::new(metrics.clone())),
             transit: Arc::new(TransitRouter::new(replica.node.cluster().id)),
+            missed_policies: Arc::new(MissedPolicies::new(replica.clone(), changes.clone())),
             vips: Arc::new(VipAllocator::new(replica.clone(), links.clone())),
             attestors: Arc::new(AttestorCache::new(publishers)),
             platform: services.platform.clone(),

@@ -76,5 +76,5 @@ pub use service::{Health, PortKey, PortSet, Protocol, ServicePort, Transport};
 pub use spiffe::{SpiffeId, SpiffeRole, TrustDomain};
 pub use stale_policy::StalePolicy;
 pub use text_enum::TextEnum;
-pub use version::{Lineage, StaleVersion, Version};
+pub use version::{Lineage, REVISION_GAP, StaleVersion, Version};
 pub use vip::{Vip, VipName, VipRange};

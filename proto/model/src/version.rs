@@ -4,6 +4,10 @@ use crate::{Incarnation, Revision};
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
+/// How far a restored registry's revision jumps ahead of its backup: more changes than a cluster
+/// makes between two backups, so that no revision is reused.
+pub const REVISION_GAP: u64 = 1_000_000;
+
 /// A registry's incarnation, and those that it was restored from.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lineage {

@@ -12,8 +12,8 @@ pub use crate::evidence::{Evidence, SignedEvidence};
 pub use to_sidecar::{
     AccessKnown, Advice, Assigned, AssignedListener, AssignedPort, AssignedService, Attached,
     BackendAccess, Bundle, Bundles, ClusterDefaults, Draining, EgressPolicies, EndpointIs,
-    ExportedTo, Gateways, IngressUpdate, InstancesGone, Issued, Keys, LinkRtt, Registered,
-    RenewNow, RoutesKnown, ServiceAccess, ToSidecar, VipIs, Welcome,
+    ExportedTo, Gateways, IngressUpdate, InstancesGone, Issued, Keys, LinkRtt, OutdatedPolicies,
+    Registered, RenewNow, RoutesKnown, ServiceAccess, ToSidecar, UnknownRevision, VipIs, Welcome,
 };
 
 use crate::addresses::WatchAddresses;
@@ -82,7 +82,8 @@ pub const CLUSTER_SELECTORS: u16 = 9;
 /// The first protocol version with [`EgressPolicies`], [`IngressUpdate`] and [`OutsideReport`].
 pub const MESH_EDGES: u16 = 9;
 
-/// The first protocol version with [`Welcome::lineage`], [`ClusterDefaults`] and [`RoutesKnown`].
+/// The first protocol version with [`Welcome::lineage`], [`ClusterDefaults`], [`RoutesKnown`] and
+/// [`NewerRevisions`].
 pub const INCARNATIONS: u16 = 10;
 
 /// From [`ADDRESSES`] on, the protocol version and the format version advance together.
@@ -297,6 +298,19 @@ pub struct RunsAs {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Deregister {}
 
+/// Reports that the sidecar has something different and newer than this gateway has sent. It is
+/// repeated every second while that lasts.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewerRevisions {
+    /// The revision of such access or egress policies, or 0.
+    pub policies: Revision,
+    /// The revision of such trust bundles, or 0.
+    pub trust: Revision,
+    /// The served services whose newer policies may deny more.
+    #[serde(deserialize_with = "at_most::<_, _, MAX_SERVED>")]
+    pub services: Vec<ServiceName>,
+}
+
 messages! {
     /// Messages from a sidecar to a gateway.
     ToGateway {
@@ -342,5 +356,7 @@ messages! {
         21 = Details(TrafficDetails),
         /// Reports connections that leave the mesh.
         22 = Outside(OutsideReport),
+        /// Reports that the gateway is behind.
+        23 = NewerRevisions(NewerRevisions),
     }
 }

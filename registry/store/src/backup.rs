@@ -16,16 +16,13 @@ use crate::record::{RecordError, RecordKind, decode_record, encode_record};
 use crate::registry::Registry;
 use crate::{StoreError, disk::DatabaseError};
 use causeway_catalog::Catalog;
-use causeway_model::{ClusterId, ClusterName, NodeId, Revision, TrustDomain};
+use causeway_model::{ClusterId, ClusterName, NodeId, REVISION_GAP, Revision, TrustDomain};
 use redb::WriteTransaction;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 const MAGIC: &[u8; 16] = b"CAUSEWAY-BACKUP\n";
-/// How far a restored registry's revision jumps ahead of its backup: more changes than a cluster
-/// makes between two backups, so that no revision is reused.
-pub const REVISION_GAP: u64 = 1_000_000;
 /// Upper bound on a cluster's rate of change.
 const REVISIONS_PER_SECOND: u64 = 1_000;
 

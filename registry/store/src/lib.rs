@@ -67,7 +67,7 @@ pub fn has_database(dir: &std::path::Path) -> bool {
     disk::path_in(dir).exists()
 }
 
-pub use backup::{BackupError, REVISION_GAP, RegistryBackup, restore};
+pub use backup::{BackupError, RegistryBackup, restore};
 pub use call_error::RaftCallError;
 pub use config::{RaftTiming, StoreConfig};
 pub use error::StoreError;

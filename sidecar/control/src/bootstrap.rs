@@ -245,7 +245,9 @@ impl BootstrapState {
                 state.remove_join_key();
             }
         }
-        let attached = self.enroller.attach(None, &self.restored.store.incarnations).await;
+        let store = &self.restored.store;
+        let attached =
+            self.enroller.attach(None, &store.incarnations, store.trust_revision()).await;
         if let Err(AttemptError::Fatal(BootstrapError::Revoked { cause })) = &attached {
             self.discard_revoked_identity(cause)?;
             return Err(AttemptError::Retry("the saved identity was revoked".to_owned()));

@@ -3,10 +3,10 @@
 //! Handles the order and timeouts of these frames. The caller interprets the responses.
 
 use crate::store::{GatewayOrigin, IncarnationError};
-use causeway_model::WorkloadId;
+use causeway_model::{Revision, WorkloadId};
 use causeway_transport::is_revoked_close;
 use causeway_transport::{Connection, FrameError, FrameReader, FrameWriter};
-use causeway_wire::control::{Hello, ToGateway, ToSidecar, Welcome, own_version};
+use causeway_wire::control::{Hello, MAX_BUNDLES, ToGateway, ToSidecar, Welcome, own_version};
 use causeway_wire::view::Refusal;
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ const WELCOME_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for a response. Joining writes to the registry, which may have to elect a leader first.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of unrelated frames skipped while waiting for a response.
-const MAX_SKIPPED_FRAMES: usize = 256;
+const MAX_SKIPPED_FRAMES: usize = MAX_BUNDLES + 256;
 
 /// Why a control stream failed.
 #[derive(Debug, thiserror::Error)]
@@ -49,6 +49,8 @@ pub(crate) struct ControlStream {
     pub(crate) reader: FrameReader,
     pub(crate) writer: FrameWriter,
     pub(crate) welcome: Welcome,
+    /// The revision of the trust bundles that preceded a response. Only attached sidecars get them.
+    pub(crate) trust_revision: Option<Revision>,
     requests: u32,
 }
 
@@ -66,7 +68,7 @@ impl ControlStream {
             writer.send(&ToGateway::from(hello)).await?;
             match reader.next::<ToSidecar>().await? {
                 Some(ToSidecar::Welcome(welcome)) => {
-                    Ok(Self { reader, writer, welcome, requests: 0 })
+                    Ok(Self { reader, writer, welcome, trust_revision: None, requests: 0 })
                 }
                 Some(ToSidecar::Refused(refusal)) => Err(ControlStreamError::Refused(refusal)),
                 Some(_) => Err(ControlStreamError::Protocol("the first message is not a welcome")),
@@ -105,6 +107,7 @@ impl ControlStream {
                         return Err(ControlStreamError::Refused(refusal));
                     }
                     other if request_id(&other) == Some(request) => return Ok(other),
+                    ToSidecar::Bundles(bundles) => self.trust_revision = Some(bundles.revision),
                     _ => {}
                 }
             }

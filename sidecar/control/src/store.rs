@@ -3,11 +3,13 @@
 //! Every value is a [`Versioned`], which applies the only acceptance rule,
 //! [`Version::may_replace`]. [`Incarnations`] decides which incarnation is the current one.
 
+mod gateway_policies;
 mod incarnations;
 mod platform_value;
 mod service_table;
 mod versioned;
 
+pub(crate) use gateway_policies::{GatewayPolicies, OutdatedAccess};
 pub(crate) use incarnations::{GatewayOrigin, IncarnationError, Incarnations, Succession};
 pub(crate) use platform_value::{PLATFORM_GRACE, PlatformValue};
 pub(crate) use service_table::ServiceTable;
@@ -41,6 +43,8 @@ pub(crate) struct ConfigStore {
     pub(crate) defaults: Versioned<Defaults>,
     pub(crate) egress: Versioned<Option<Arc<EgressPolicies>>>,
     pub(crate) access: ServiceTable<Arc<ServiceAccess>>,
+    /// From the connected gateways.
+    pub(crate) outdated: Vec<OutdatedAccess>,
     pub(crate) backend_access: ServiceTable<Arc<ServiceAccess>>,
     pub(crate) exports: ServiceTable<BTreeSet<TrustDomain>>,
     pub(crate) routes: ServiceTable<Arc<Vec<CachedRoute>>>,
@@ -62,6 +66,13 @@ impl ConfigStore {
     /// The revision of the trust bundles; 0 until the current incarnation has sent them.
     pub(crate) fn trust_revision(&self) -> Revision {
         self.trust.revision_in(self.incarnations.current()).unwrap_or_default()
+    }
+
+    /// Lets any version replace the policies and trust bundles that have `version`.
+    pub(crate) fn forget(&mut self, version: Version) {
+        self.access.forget(version);
+        self.egress.forget(version);
+        self.trust.forget(version);
     }
 
     /// Drops what a starting sidecar must not use in a new incarnation. It then refuses all calls

@@ -9,7 +9,7 @@ use causeway_gateway_state::{TrustedDomains, min_enforcing_version, service_acce
 use causeway_model::{Revision, RouteName, ServiceName, SpiffeRole, TrustDomain};
 use causeway_wire::control::{
     ACCESS_POLICIES, ADDRESSES, ASSIGNMENTS, AccessKnown, Bundle, Bundles, ClusterDefaults,
-    Draining, ExportedTo, Gateways, INCARNATIONS, Keys, MAX_SERVED, RoutesKnown,
+    Draining, ExportedTo, Gateways, INCARNATIONS, Keys, MAX_SERVED, OutdatedPolicies, RoutesKnown,
 };
 use causeway_wire::view::{RouteView, ServiceRoutes};
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,6 +44,7 @@ struct SentAccess {
     /// these advance, because another gateway may have sent an intermediate state.
     at: Option<(Revision, Revision)>,
     services: BTreeMap<ServiceName, MessageDigest>,
+    outdated: Vec<(ServiceName, Revision)>,
 }
 
 /// The trust bundles last sent.
@@ -68,6 +69,14 @@ impl SentTrust {
 }
 
 impl SentConfiguration {
+    pub(super) fn forget_trust(&mut self) {
+        self.trust = SentTrust::default();
+    }
+
+    pub(super) fn forget_access_revision(&mut self) {
+        self.access.at = None;
+    }
+
     /// Forgets the routes of services that are not `kept`, so that they are sent again if needed.
     pub(super) fn retain_routes(&mut self, kept: impl Fn(&ServiceName) -> bool) {
         self.routes.retain(|name, _| kept(name));
@@ -123,9 +132,10 @@ impl SidecarSession<'_> {
         if !self.registered {
             return Ok(());
         }
+        let serves = self.protected_names();
+        self.send_outdated_policies(&serves).await?;
         let catalog = self.state.replica.catalog();
         let at = (catalog.access_revision(), catalog.trust_revision());
-        let serves = self.protected_names();
         let same = serves.iter().eq(self.sent.access.services.keys());
         if same && self.sent.access.at == Some(at) {
             return Ok(());
@@ -154,8 +164,22 @@ impl SidecarSession<'_> {
         self.out.send(AccessKnown { revision: catalog.revision(), services }).await
     }
 
+    async fn send_outdated_policies(
+        &mut self,
+        serves: &BTreeSet<ServiceName>,
+    ) -> Result<(), SidecarSessionError> {
+        let revision = self.state.replica.catalog().revision();
+        let services = self.state.missed_policies.after(revision, serves);
+        if self.sidecar.protocol < INCARNATIONS || services == self.sent.access.outdated {
+            return Ok(());
+        }
+        self.sent.access.outdated.clone_from(&services);
+        self.sent.forget_access_revision();
+        self.out.send(OutdatedPolicies { services }).await
+    }
+
     /// The served services, and the name for the other ports of an instance.
-    fn protected_names(&self) -> BTreeSet<ServiceName> {
+    pub(super) fn protected_names(&self) -> BTreeSet<ServiceName> {
         let mut names = self.serves.clone();
         if self.assignment.instance.is_some()
             && self.sidecar.protocol >= ADDRESSES

@@ -21,6 +21,12 @@ pub(super) struct SentEdges {
     backends_at: Option<(Revision, Revision)>,
 }
 
+impl SentEdges {
+    pub(super) fn forget_egress_revision(&mut self) {
+        self.egress = None;
+    }
+}
+
 impl SidecarSession<'_> {
     /// Sends an ingress the policies of its backends first.
     pub(super) async fn send_egress_policies(&mut self) -> Result<(), SidecarSessionError> {

@@ -55,6 +55,11 @@ pub fn spawn_tasks(state: &GatewayState, peers: &ClusterPeers) {
     );
     tasks.spawn_critical("platform", state.platform.clone().follow_offers(tasks.token()));
     tasks.spawn("own load", telemetry::measure_load(reports, forwarder, tasks.token()));
+    let missed_policies = state.missed_policies.clone();
+    let stop = tasks.token();
+    tasks.spawn_critical("missed policies", async move {
+        stop.run_until_cancelled(Box::pin(missed_policies.catch_up())).await;
+    });
     tasks.spawn_critical("evacuations", super::evacuation::run(state.clone()));
     tasks.spawn_critical("virtual addresses", state.vips.clone().run(tasks.token()));
 }

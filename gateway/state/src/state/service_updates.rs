@@ -101,6 +101,11 @@ impl ChangeFeed {
         self.broadcast(StateChange::Catalog);
     }
 
+    /// Reports that other access policies than before are known to be outdated.
+    pub(super) fn notify_policies(&self) {
+        self.sessions.publish_catalog(CatalogPart::Policies);
+    }
+
     fn broadcast(&self, change: StateChange) {
         // Fails only if there are no subscribers.
         let _ = self.sender.send(change);

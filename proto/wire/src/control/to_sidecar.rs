@@ -319,6 +319,23 @@ pub struct RoutesKnown {
     pub services: Vec<ServiceName>,
 }
 
+/// Served services whose policies have changed without this gateway. A sidecar that lacks the
+/// change refuses their calls. Replaces the previous list with the next [`AccessKnown`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OutdatedPolicies {
+    /// Each with the revision that another of its sidecars has reported.
+    #[serde(deserialize_with = "at_most::<_, _, MAX_SERVED>")]
+    pub services: Vec<(ServiceName, Revision)>,
+}
+
+/// A revision in [`super::NewerRevisions`] is not from this registry, as its leader has confirmed.
+/// The current values follow.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnknownRevision {
+    /// The reported revision.
+    pub revision: Revision,
+}
+
 messages! {
     /// Messages from a gateway to a sidecar.
     ToSidecar {
@@ -388,5 +405,9 @@ messages! {
         32 = Defaults(ClusterDefaults),
         /// Confirms the routes.
         33 = RoutesKnown(RoutesKnown),
+        /// The gateway has missed a change of access policies.
+        34 = OutdatedPolicies(OutdatedPolicies),
+        /// The sidecar must give up a revision.
+        35 = UnknownRevision(UnknownRevision),
     }
 }

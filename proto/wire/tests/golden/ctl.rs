@@ -29,6 +29,14 @@ pub(crate) fn to_gateway() -> Examples<ToGateway> {
         .with("subscribe", Subscribe { services: vec![parsed("a.b"), parsed("payments.shop")] })
         .with("watch-instances", WatchInstances { instances: instances() })
         .with("watch-addresses", addresses::watch())
+        .with(
+            "newer-revisions",
+            NewerRevisions {
+                policies: Revision(300),
+                trust: Revision(7),
+                services: vec![parsed("a.b")],
+            },
+        )
         .with("goodbye", Deregister {})
         .with("trust", TrustReport { bundles: Revision(300), root: [7; 8] })
         .with("ask-vip", AskVip { request: 5, name: parsed("payments.shop") })
@@ -130,6 +138,11 @@ pub(crate) fn to_sidecar() -> Examples<ToSidecar> {
             "routes-known",
             RoutesKnown { revision: Revision(300), services: vec![parsed("payments.shop")] },
         )
+        .with(
+            "outdated-policies",
+            OutdatedPolicies { services: vec![(parsed("a.b"), Revision(300))] },
+        )
+        .with("unknown-revision", UnknownRevision { revision: Revision(300) })
         .with("endpoint-is", EndpointIs { request: 8, endpoint: endpoints().remove(0) })
 }
 

@@ -2,11 +2,9 @@
 
 use super::mesh::{Mesh, admit, init, port, set_port};
 use crate::record::{RecordKind, encode_record, seal_as};
-use crate::{
-    BackupError, REVISION_GAP, RegistryBackup, RegistryRole, StoreConfig, StoreError, restore,
-};
+use crate::{BackupError, RegistryBackup, RegistryRole, StoreConfig, StoreError, restore};
 use causeway_catalog::Catalog;
-use causeway_model::{GatewayRole, NodeId, Revision};
+use causeway_model::{GatewayRole, NodeId, REVISION_GAP, Revision};
 use std::sync::Arc;
 
 /// A backup of a small cluster, and its catalog.

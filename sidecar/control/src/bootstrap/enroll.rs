@@ -8,12 +8,14 @@ use crate::control_stream::{ControlStream, ControlStreamError};
 use crate::credential::{EvidenceSource, JoinCredential};
 use crate::error::{AttemptError, BootstrapError};
 use crate::refusal::{is_fatal_close, is_transient};
-use crate::store::{GatewayOrigin, IncarnationError, Incarnations};
+use crate::store::{GatewayOrigin, IncarnationError, Incarnations, Succession};
 use crate::trust_bundles::merge_revocations;
 use causeway_identity::{
     BundleStore, IdentityError, KeyPair, MAX_CLOCK_SKEW, ServerRule, SvidSource, TrustBundle,
 };
-use causeway_model::{ClusterFacts, HostPort, NodeId, ReasonCode, ServiceName, WorkloadId};
+use causeway_model::{
+    ClusterFacts, HostPort, NodeId, ReasonCode, Revision, ServiceName, WorkloadId,
+};
 use causeway_runtime::clock::unix_secs;
 use causeway_transport::is_revoked_close;
 use causeway_transport::{
@@ -25,6 +27,7 @@ use causeway_wire::evidence::instance_challenge;
 use causeway_wire::join_token::{EXPORTER_LABEL, join_proof};
 use causeway_wire::view::VersionInfo;
 use std::net::IpAddr;
+use std::ops::ControlFlow;
 use std::time::{Duration, SystemTime};
 
 /// The result of a successful join.
@@ -118,13 +121,15 @@ impl Enroller {
     /// Makes the next attempt rejoin with `key` after a revocation. The old key is not reused
     /// because it may be what was revoked.
     pub(crate) fn rejoin_with_key(&mut self, key: KeyPair) {
-        (self.key, self.revoked) = (key, true);
+        self.key = key;
+        self.revoked = true;
     }
 
     /// Like [`Enroller::rejoin_with_key`], but the credential may yield a different identity, as on
     /// first start.
     pub(crate) fn forget_identity(&mut self, key: KeyPair) {
-        (self.key, self.svid) = (key, None);
+        self.key = key;
+        self.svid = None;
     }
 
     /// Whether the SVID is missing, expired or revoked.
@@ -247,38 +252,65 @@ impl Enroller {
         self.gateway
     }
 
-    /// Requests a workload id and keys. Pass `workload` to keep an existing id.
+    /// Requests a workload id and keys. Pass `workload` to keep an existing id. `trust` is the
+    /// revision of the sidecar's trust bundles.
     pub(crate) async fn attach(
         &mut self,
+        mut workload: Option<WorkloadId>,
+        incarnations: &Incarnations,
+        trust: Revision,
+    ) -> Result<AttachOutcome, AttemptError> {
+        loop {
+            let rule = ServerRule::GatewayOf(self.expected.trust_domain.clone());
+            let dialed = self.dial(rule).await?;
+            // failing here makes the next attempt prefer other addresses
+            let step = self.request_attach(&dialed, workload, incarnations, trust).await;
+            self.finish_attempt(&dialed, &step);
+            match step? {
+                ControlFlow::Continue(id) => workload = Some(id),
+                ControlFlow::Break(outcome) => {
+                    self.gateway = Some(outcome.origin.node);
+                    return Ok(outcome);
+                }
+            }
+        }
+    }
+
+    /// Continues with the new workload id if the gateway's revision is needed, which it only sends
+    /// to a sidecar that has one.
+    async fn request_attach(
+        &self,
+        dialed: &DialedGateway,
         workload: Option<WorkloadId>,
         incarnations: &Incarnations,
-    ) -> Result<AttachOutcome, AttemptError> {
-        let rule = ServerRule::GatewayOf(self.expected.trust_domain.clone());
-        let dialed = self.dial(rule).await?;
-        let outcome = async {
-            let mut stream = self.open_stream(&dialed, workload).await?;
-            let origin = stream.origin();
-            let failed = |error| classify_error(error, "attach", &dialed);
-            let response = stream.request("attach", |request| Attach { request }.into()).await;
-            if response.is_err() {
-                // the refusal of a replaced registry is not final
-                incarnations.check(&origin)?;
-            }
-            let violation = match response.map_err(failed)? {
-                ToSidecar::Attached(attached) if !attached.cid_keys.is_empty() => {
-                    // failing here makes the next attempt prefer other addresses
-                    incarnations.classify(&origin, &attached.gateways)?;
-                    self.gateway = Some(origin.node);
-                    return Ok(AttachOutcome { cluster: stream.welcome.cluster, origin, attached });
-                }
-                ToSidecar::Attached(_) => "the attach response has no keys",
-                _ => "unexpected response to attach",
-            };
-            Err(failed(ControlStreamError::Protocol(violation)))
+        trust: Revision,
+    ) -> Result<ControlFlow<AttachOutcome, WorkloadId>, AttemptError> {
+        let mut stream = self.open_stream(dialed, workload).await?;
+        let origin = stream.origin();
+        let failed = |error| classify_error(error, "attach", dialed);
+        let violation = |text| failed(ControlStreamError::Protocol(text));
+        let response = stream.request("attach", |request| Attach { request }.into()).await;
+        if response.is_err() {
+            // the refusal of a replaced registry is not final
+            incarnations.check(&origin)?;
         }
-        .await;
-        self.finish_attempt(&dialed, &outcome);
-        outcome
+        let ToSidecar::Attached(attached) = response.map_err(failed)? else {
+            return Err(violation("unexpected response to attach"));
+        };
+        if attached.cid_keys.is_empty() {
+            return Err(violation("the attach response has no keys"));
+        }
+        if incarnations.classify(&origin, &attached.gateways)? == Succession::New
+            && incarnations.may_be_survivor(&origin, trust)
+        {
+            if workload.is_none() {
+                return Ok(ControlFlow::Continue(attached.workload));
+            }
+            if stream.trust_revision < Some(trust) {
+                return Err(IncarnationError::Replaced(origin.node).into());
+            }
+        }
+        Ok(ControlFlow::Break(AttachOutcome { cluster: stream.welcome.cluster, origin, attached }))
     }
 
     /// Closes the connection and records whether the request to this address succeeded.

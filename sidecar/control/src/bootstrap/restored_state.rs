@@ -4,7 +4,7 @@ use crate::state_dir::{SavedLookups, StateSnapshot};
 use crate::store::{
     ConfigStore, GatewayOrigin, IncarnationError, Succession, Versioned, revision_of_keys,
 };
-use causeway_model::{GatewayFacts, Incarnation, Revision, Version};
+use causeway_model::{Revision, Version};
 use causeway_wire::control::{Attached, Keys};
 use std::sync::Arc;
 
@@ -41,16 +41,6 @@ impl RestoredState {
             self.store.discard_permissions();
             // virtual addresses stay, because the application may still use them
             self.lookups.services.clear();
-        }
-        // Earlier releases kept their policies when the cluster was rebuilt, and that revision
-        // would block the new ones. An only gateway cannot lag, so it may replace them.
-        let is_alone = |all: &[GatewayFacts]| matches!(all, [only] if only.node == origin.node);
-        if incarnation == Incarnation(0)
-            && is_alone(self.store.gateways.value())
-            && is_alone(&attached.gateways)
-        {
-            self.store.access.forget_versions();
-            self.store.egress.forget_version();
         }
         let version = |revision| Version { incarnation, revision };
         let Attached { cid_keys, probe_key, gateways, .. } = attached.clone();

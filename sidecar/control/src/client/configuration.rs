@@ -13,8 +13,8 @@ use super::identity::Identity;
 use super::storage::Storage;
 use crate::routes::{CachedRoute, RouteUpdateError};
 use crate::store::{
-    Accepted, ConfigStore, Decision, Delivery, GatewayOrigin, IncarnationError, PLATFORM_GRACE,
-    PlatformValue, Source, Succession, revision_of_keys,
+    Accepted, ConfigStore, Decision, Delivery, GatewayOrigin, GatewayPolicies, IncarnationError,
+    PLATFORM_GRACE, PlatformValue, Source, Succession, revision_of_keys,
 };
 use crate::sync::send_if_changed;
 use crate::trust_bundles::PendingBundles;
@@ -25,8 +25,7 @@ use causeway_transport::{Overlay, OverlayAttachment};
 use causeway_wire::CidKeys;
 use causeway_wire::addresses::Placement;
 use causeway_wire::control::{
-    Assigned, BackendAccess, Bundles, ClusterDefaults, EgressPolicies, ExportedTo, Keys,
-    MAX_SERVED, ServiceAccess,
+    Assigned, BackendAccess, Bundles, ClusterDefaults, EgressPolicies, ExportedTo, Keys, MAX_SERVED,
 };
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -127,6 +126,7 @@ impl Configuration {
                 incarnation = %store.incarnations.current(), gateway = %origin.node,
                 "the registry has a new incarnation, replacing the configuration"
             );
+            store.outdated.clear();
             // nothing would replace these
             store.exports.retain(|service| served.contains(service));
             self.published.send_exports(&store);
@@ -257,13 +257,14 @@ impl Configuration {
         &self,
         source: Source,
         revision: Revision,
-        received: &BTreeMap<ServiceName, Arc<ServiceAccess>>,
+        received: &GatewayPolicies,
         pending: &[ServiceName],
     ) {
-        let is_used = |name: &ServiceName| received.contains_key(name) || pending.contains(name);
+        let is_used =
+            |name: &ServiceName| received.access.contains_key(name) || pending.contains(name);
         let mut store = self.store.lock();
         let delivery = store.delivery(source, revision);
-        for (service, access) in received {
+        for (service, access) in &received.access {
             if !store.access.has_room(service) {
                 store.access.retain(is_used);
             }
@@ -272,10 +273,21 @@ impl Configuration {
         }
         if source.incarnation == delivery.current {
             store.access.keep_active(is_used);
+            store.outdated.retain(|outdated| outdated.gateway != source.gateway);
+            store.outdated.extend(received.outdated_access(source.gateway));
+            deactivate_outdated(&mut store);
         }
         if self.published.send_access(&store) {
             self.storage.save_now();
         }
+    }
+
+    /// Gives up a revision that the registry has never had.
+    pub(super) fn forget_revision(&self, source: Source, revision: Revision) {
+        tracing::info!(%revision, "replacing saved configuration from another registry");
+        let mut store = self.store.lock();
+        let version = store.delivery(source, revision).version;
+        store.forget(version);
     }
 
     /// Those of a removed backend stay until there is no room, because it may have open requests.
@@ -362,6 +374,10 @@ impl Configuration {
     pub(super) fn update_assigned(&self, source: Source, mut received: Assigned, now: Instant) {
         let mut store = self.store.lock();
         let delivery = store.delivery(source, Revision(std::mem::take(&mut received.revision)));
+        // not by time alone, because earlier reports may be from controllers that have stopped
+        if source.incarnation == delivery.current && store.assigned.is_expired(now) {
+            store.assigned = PlatformValue::default();
+        }
         let decision = store.assigned.offer(delivery, Arc::new(received), now);
         self.record("assignment", None, delivery, decision);
         self.published.send_platform(&store);
@@ -404,9 +420,10 @@ impl Configuration {
         self.published.send_platform(&store);
     }
 
-    /// Drops the platform's reports from `gateway`.
+    /// Drops the reports from `gateway`.
     pub(super) fn on_session_closed(&self, gateway: NodeId, now: Instant) {
         let mut store = self.store.lock();
+        store.outdated.retain(|outdated| outdated.gateway != gateway);
         self.ingress_sent_at.lock().remove(&gateway);
         store.ingress.withdraw(gateway, now);
         if store.assigned.withdraw(gateway, now) | store.placement.withdraw(gateway, now) {
@@ -423,14 +440,12 @@ impl Configuration {
         for (gateway, at) in sent_at.extract_if(.., |_, at| *at + PLATFORM_GRACE < now) {
             store.ingress.withdraw(gateway, at);
         }
-        let assignment = store.assigned.expire(now);
         let placement = store.placement.expire(now);
         let ingress = store.ingress.expire(now);
         self.published.send_platform(&store);
-        let has_expired = assignment || placement || ingress;
+        let has_expired = placement || ingress;
         if has_expired {
             tracing::debug!(
-                assignment,
                 placement,
                 ingress,
                 "accepted an older revision of the platform, because no gateway has the newer one"
@@ -453,6 +468,20 @@ impl Configuration {
             Ok(Accepted::Changed) => self.storage.save_now(),
             Ok(Accepted::Confirmed) => self.storage.save_later(),
             Ok(Accepted::Repeated) | Err(_) => {}
+        }
+    }
+}
+
+fn deactivate_outdated(store: &mut ConfigStore) {
+    for outdated in &store.outdated {
+        if outdated.is_used_by(store) {
+            let service = &outdated.access.service;
+            tracing::warn!(
+                %service, gateway = %outdated.gateway,
+                "refusing calls, because the gateway has missed a change of the service's access \
+                 policies: restore the registry's quorum"
+            );
+            store.access.keep_active(|name| name != service);
         }
     }
 }

@@ -3,14 +3,14 @@
 use super::configuration::InvalidMessage;
 use super::shared_state::ClientState;
 use crate::routes::{CachedRoute, RouteUpdateError, parse_routes};
-use crate::store::{GatewayOrigin, IncarnationError, Source};
+use crate::store::{GatewayOrigin, GatewayPolicies, IncarnationError, Source};
 use crate::trust_bundles::PendingBundles;
 use causeway_model::ingress::{self, IngressEntries, MAX_TOTAL_BYTES};
 use causeway_model::{Defaults, Revision, ServiceName};
 use causeway_wire::control::{
     ACCESS_POLICIES, AccessKnown, ClusterDefaults, EgressPolicies, ExportedTo, INCARNATIONS,
-    IngressUpdate, MAX_SERVED, MAX_SUBSCRIPTIONS, MESH_EDGES, RoutesKnown, ServiceAccess,
-    ToSidecar,
+    IngressUpdate, MAX_SERVED, MAX_SUBSCRIPTIONS, MESH_EDGES, RoutesKnown, RunsAs, ServiceAccess,
+    ToGateway, ToSidecar,
 };
 use causeway_wire::view::ServiceRoutes;
 use std::collections::BTreeMap;
@@ -24,10 +24,11 @@ pub(super) struct ConfigurationFeed {
     /// The gateway's protocol version.
     protocol: u16,
     is_registered: bool,
+    has_assigned: bool,
     /// Exports received before the registration was accepted.
     early_exports: Option<ExportedTo>,
     bundles: PendingBundles,
-    access: BTreeMap<ServiceName, Arc<ServiceAccess>>,
+    policies: GatewayPolicies,
     routes: BTreeMap<ServiceName, Arc<Vec<CachedRoute>>>,
     ingress: Arc<IngressEntries>,
 }
@@ -47,9 +48,10 @@ impl ConfigurationFeed {
             source,
             protocol,
             is_registered: false,
+            has_assigned: false,
             early_exports: None,
             bundles: PendingBundles::default(),
-            access: BTreeMap::new(),
+            policies: GatewayPolicies::default(),
             routes: BTreeMap::new(),
             ingress: Arc::default(),
         })
@@ -58,6 +60,28 @@ impl ConfigurationFeed {
     /// Whether the sidecar has moved to another incarnation since the session began.
     pub(super) fn is_replaced(&self) -> bool {
         self.shared.config.read(|store| store.incarnations.current()) != self.source.incarnation
+    }
+
+    /// What to send to a gateway that is behind the store.
+    pub(super) fn lag_reports(&self, now: Instant) -> Vec<ToGateway> {
+        let mut reports = Vec::new();
+        self.shared.config.read(|store| {
+            if self.source.incarnation != store.incarnations.current() {
+                return;
+            }
+            if self.protocol >= INCARNATIONS {
+                reports.extend(self.policies.newer_in(store).map(ToGateway::from));
+            }
+            // the gateway then repeats its assignment, if its controller responds
+            let is_dropped =
+                self.has_assigned && !store.assigned.is_reported_by(self.source.gateway);
+            if (is_dropped || store.assigned.is_expired(now))
+                && let Some(instance) = self.shared.workload.instance.clone()
+            {
+                reports.push(RunsAs { instance }.into());
+            }
+        });
+        reports
     }
 
     /// Applies a message. One that is merely outdated is not an error.
@@ -73,7 +97,10 @@ impl ConfigurationFeed {
             ToSidecar::Gateways(received) => config.update_gateways(source, received.gateways)?,
             ToSidecar::Keys(received) => config.update_keys(source, &received)?,
             ToSidecar::Defaults(received) => config.update_defaults(source, &received),
-            ToSidecar::Egress(received) => config.update_egress(source, received),
+            ToSidecar::Egress(received) => {
+                self.policies.egress = Some(received.clone());
+                config.update_egress(source, received);
+            }
             ToSidecar::Bundle(received) => {
                 if !self.bundles.insert(received.bundle) {
                     return Err(InvalidMessage::Count("trust bundles"));
@@ -82,9 +109,16 @@ impl ConfigurationFeed {
             ToSidecar::Bundles(received) => {
                 config.update_trust(source, &received, &self.bundles)?;
                 self.bundles.clear();
+                self.policies.trust_revision = Some(received.revision);
             }
             ToSidecar::ServiceAccess(received) => self.add_access(received)?,
             ToSidecar::AccessKnown(received) => self.commit_access(&received),
+            ToSidecar::OutdatedPolicies(received) => {
+                self.policies.outdated = received.services.into_iter().collect();
+            }
+            ToSidecar::UnknownRevision(received) => {
+                config.forget_revision(source, received.revision)
+            }
             ToSidecar::BackendAccess(received) => config.update_backend_access(source, received)?,
             // the gateway does not know the served services yet
             ToSidecar::ExportedTo(received) if !self.is_registered => {
@@ -104,6 +138,7 @@ impl ConfigurationFeed {
             }
             ToSidecar::RoutesKnown(received) => self.confirm_routes(&received)?,
             ToSidecar::Assigned(received) if workload.instance.is_some() => {
+                self.has_assigned = true;
                 config.update_assigned(source, received, now);
             }
             ToSidecar::Placement(received) => {
@@ -137,7 +172,8 @@ impl ConfigurationFeed {
         }
         if self.protocol < ACCESS_POLICIES && !self.has_received_policies() {
             let open = served.iter().map(|service| (service.clone(), without_policies(service)));
-            config.update_access(self.source, revision, &open.collect(), &served);
+            self.policies.access = open.collect();
+            config.update_access(self.source, revision, &self.policies, &served);
         }
         match self.early_exports.take() {
             Some(exports) => config.update_exports(self.source, exports, &served),
@@ -157,22 +193,26 @@ impl ConfigurationFeed {
 
     fn add_access(&mut self, access: ServiceAccess) -> Result<(), InvalidMessage> {
         // until the commit, old and new services add up
-        if self.access.len() >= 2 * MAX_SERVED && !self.access.contains_key(&access.service) {
+        if self.policies.access.len() >= 2 * MAX_SERVED
+            && !self.policies.access.contains_key(&access.service)
+        {
             return Err(InvalidMessage::Count("services with policies"));
         }
         for (domain, name) in &access.clusters {
             self.shared.cluster_names.insert(domain, name);
         }
-        self.access.insert(access.service.clone(), Arc::new(access));
+        self.policies.access_revision = None;
+        self.policies.access.insert(access.service.clone(), Arc::new(access));
         Ok(())
     }
 
     /// A listed service whose policies did not arrive becomes unknown, and so refuses all calls.
     fn commit_access(&mut self, known: &AccessKnown) {
-        self.access.retain(|service, _| known.services.contains(service));
+        self.policies.access.retain(|service, _| known.services.contains(service));
+        self.policies.access_revision = Some(known.revision);
         let mut unlisted = self.shared.workload.served();
         unlisted.retain(|service| !known.services.contains(service));
-        self.shared.config.update_access(self.source, known.revision, &self.access, &unlisted);
+        self.shared.config.update_access(self.source, known.revision, &self.policies, &unlisted);
     }
 
     fn update_routes(&mut self, received: ServiceRoutes) -> Result<(), RouteUpdateError> {

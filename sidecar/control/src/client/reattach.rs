@@ -11,6 +11,7 @@ use super::shared_state::ClientState;
 use super::svid_status::RevokedSvid;
 use crate::bootstrap::{AttachOutcome, Enroller, join_key};
 use crate::error::{AttemptError, BootstrapError};
+use crate::store::ConfigStore;
 use causeway_model::Backoff;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -215,8 +216,9 @@ async fn try_attach(shared: &ClientState, enroller: &mut Enroller) -> Result<(),
         shared.config.on_rejoined(member.trusted_before);
         shared.storage.save_identity(shared.identity.svid.current()).await;
     }
+    let trust = shared.config.read(ConfigStore::trust_revision);
     let AttachOutcome { origin, attached, .. } =
-        enroller.attach(Some(shared.workload.id), &incarnations).await?;
+        enroller.attach(Some(shared.workload.id), &incarnations, trust).await?;
     if attached.workload != shared.workload.id {
         // open connections use the old id, which cannot be changed
         return Err(AttemptError::Retry(format!(

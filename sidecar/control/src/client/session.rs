@@ -286,8 +286,9 @@ impl GatewaySession {
         context.emit(SessionEvent::Connected).await;
         let inbound = SessionReader::new(reader, self.shared.clone(), context.clone(), feed);
         let outbound = SessionWriter::new(writer, self.shared, context, self.requests, protocol);
+        let reports = outbound.report_queue();
         tokio::select! {
-            ended = inbound.run(connection) => ended,
+            ended = inbound.run(connection, reports) => ended,
             ended = outbound.run() => ended,
         }
     }

@@ -8,7 +8,7 @@
 //! therefore from the same incarnation, whatever the release. Lists that do not are from different
 //! ones, or so far apart that nothing is lost by treating them that way.
 
-use causeway_model::{GatewayFacts, Incarnation, Lineage, NodeId};
+use causeway_model::{GatewayFacts, Incarnation, Lineage, NodeId, REVISION_GAP, Revision};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
@@ -100,6 +100,16 @@ impl Incarnations {
             return Err(IncarnationError::NotAMember(origin.node));
         }
         Ok(Succession::New)
+    }
+
+    /// Whether the unknown gateway `origin` may have survived the restore that led to the revision
+    /// `held`. Earlier releases record no lineage, so only a lower revision shows that it has.
+    pub(crate) fn may_be_survivor(&self, origin: &GatewayOrigin, held: Revision) -> bool {
+        let has_new_name = origin.lineage.as_ref().is_some_and(|lineage| match self.named {
+            Some(named) => lineage.incarnation != named,
+            None => !lineage.ancestors.is_empty(),
+        });
+        held.0 >= REVISION_GAP && !has_new_name
     }
 
     /// Follows the incarnation of the gateway that the sidecar has attached to.

@@ -81,9 +81,14 @@ impl<T: Clone + PartialEq> PlatformValue<T> {
         self.take_newest(since) == Ok(Accepted::Changed)
     }
 
+    /// Whether all reports have been older than the value for the grace period.
+    pub(crate) fn is_expired(&self, now: Instant) -> bool {
+        self.disputed_since.is_some_and(|since| now >= since + PLATFORM_GRACE)
+    }
+
     /// Takes an older report once the grace period is over. Returns whether it did.
     pub(crate) fn expire(&mut self, now: Instant) -> bool {
-        if self.disputed_since.is_none_or(|since| now < since + PLATFORM_GRACE) {
+        if !self.is_expired(now) {
             return false;
         }
         self.held.forget_version();

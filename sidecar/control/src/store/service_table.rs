@@ -1,7 +1,7 @@
 //! One versioned value per service.
 
 use super::versioned::{Accepted, Decision, Delivery, Versioned};
-use causeway_model::{Incarnation, ServiceName};
+use causeway_model::{Incarnation, ServiceName, Version};
 use causeway_wire::control::{MAX_SERVED, MAX_SUBSCRIPTIONS};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -76,9 +76,9 @@ impl<T: Clone + PartialEq> ServiceTable<T> {
         self.active.retain(|service| self.values.contains_key(service));
     }
 
-    /// Keeps each value until any other arrives.
-    pub(crate) fn forget_versions(&mut self) {
-        self.values.values_mut().for_each(Versioned::forget_version);
+    /// Keeps each value that has `version` until any other arrives.
+    pub(crate) fn forget(&mut self, version: Version) {
+        self.values.values_mut().for_each(|held| held.forget(version));
     }
 
     /// A copy with only the values from `incarnation`.

@@ -70,4 +70,9 @@ impl<T: PartialEq> Versioned<T> {
     pub(crate) fn forget_version(&mut self) {
         self.version = None;
     }
+
+    /// The same, if the value has `version`.
+    pub(crate) fn forget(&mut self, version: Version) {
+        self.version.take_if(|held| *held == version);
+    }
 }

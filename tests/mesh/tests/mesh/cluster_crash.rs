@@ -47,3 +47,48 @@ fn a_gateway_that_returns_alone_has_the_last_policy() {
     let decided = || status().filter(|status| *status < 500);
     assert_eq!(wait_for(SOON, "a call reaches the server's sidecar", decided).0, 403);
 }
+
+#[test]
+fn a_gateway_that_has_missed_a_policy_does_not_open_its_service() {
+    let mesh = Mesh::new("missed-policy");
+    let mut iad = mesh.cluster("iad").gateways(3).flag("--election-timeout", "1s").start();
+    mesh.wait_voters("iad", 3);
+    let app = Service::http("pay");
+    let serve = |name, service| mesh.sidecar(&iad, name).serve(service, app.addr()).start();
+    let mut informed = serve("informed", "pay.shop:80/http");
+    let mut late = serve("late", "pay.shop:80/http");
+    let mut unrelated = serve("unrelated", "cart.shop:80/http");
+    let web = mesh.sidecar(&iad, "web").listen(PAY).listen("cart.shop:80").start();
+    let status = |service| get(web.addr(service), "/").ok().map(|response| response.status);
+    wait_until(SOON, "the service is open", || status(PAY) == Some(200));
+    late.process.terminate(SOON);
+    unrelated.process.terminate(SOON);
+
+    let lagging = if iad.leader("iad") == 2 { 1 } else { 2 };
+    iad.gateways[lagging].process.kill();
+    let file = mesh.path("policy.yaml");
+    std::fs::write(&file, POLICY).unwrap();
+    mesh.ok(&["apply", "-f", file.to_str().unwrap(), "--context", "iad"]);
+    wait_until(SOON, "the service is closed", || status(PAY) == Some(403));
+    iad.gateways[0].process.kill();
+    iad.gateways[3 - lagging].process.kill();
+    iad.gateways[lagging].restart();
+    iad.gateways[lagging].process.wait_log("has missed a change of access policies");
+
+    informed.process.terminate(SOON);
+    late.restart();
+    unrelated.restart();
+    late.process.wait_log("refusing calls");
+    wait_until(SOON, "another service works", || status("cart.shop:80") == Some(200));
+    wait_until(SOON, "a call reaches the sidecar without the policy", || {
+        assert_ne!(status(PAY), Some(200));
+        late.process.log().contains("not been received")
+    });
+
+    iad.gateways[0].restart();
+    wait_until(2 * SOON, "the policy arrives with the quorum", || {
+        let status = status(PAY);
+        assert_ne!(status, Some(200));
+        status == Some(403)
+    });
+}

@@ -38,7 +38,7 @@ pub(crate) fn restore(mesh: &Mesh, cluster: &mut Cluster, backup: &Path) {
     cluster.restore_at(ip, backup, &mesh.path("seal.key"));
 }
 
-fn destroy(cluster: &mut Cluster) {
+pub(crate) fn destroy(cluster: &mut Cluster) {
     for mut gateway in cluster.gateways.drain(..) {
         gateway.process.kill();
         fs::remove_dir_all(&gateway.data_dir).unwrap();

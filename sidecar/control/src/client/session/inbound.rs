@@ -8,14 +8,19 @@ use crate::control_stream::ControlStreamError;
 use crate::refusal::{RefusalTracker, registration_severity};
 use crate::store::IncarnationError;
 use causeway_model::ReasonCode;
+use causeway_runtime::clock::next_tick;
 use causeway_runtime::logs;
 use causeway_transport::{Connection, FrameError, FrameReader};
 use causeway_wire::Message;
-use causeway_wire::control::{MAX_ADVICE, ToSidecar, VipIs};
+use causeway_wire::control::{MAX_ADVICE, ToGateway, ToSidecar, VipIs};
 use causeway_wire::telemetry::{MAX_TEXT, SetLogFilter};
 use causeway_wire::view::{Offer, Refusal, ServiceView};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tokio::sync::mpsc;
+
+/// How often a gateway is told that it is behind.
+const LAG_REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct SessionReader {
     reader: FrameReader,
@@ -36,11 +41,25 @@ impl SessionReader {
     }
 
     /// Handles messages until the stream ends, and returns the cause.
-    pub(super) async fn run(mut self, connection: &Connection) -> ControlStreamError {
+    pub(super) async fn run(
+        mut self,
+        connection: &Connection,
+        reports: Option<mpsc::Sender<ToGateway>>,
+    ) -> ControlStreamError {
         let mut is_heard = self.shared.overlay.any_alive();
         let gateway = self.context.node;
+        let mut tick = std::pin::pin!(next_tick(LAG_REPORT_INTERVAL));
         loop {
-            let message = match self.reader.next::<ToSidecar>().await {
+            let next = tokio::select! {
+                biased;
+                next = self.reader.next::<ToSidecar>() => next,
+                () = &mut tick => {
+                    tick.set(next_tick(LAG_REPORT_INTERVAL));
+                    reports.iter().for_each(|queue| self.report_lag(queue));
+                    continue;
+                }
+            };
+            let message = match next {
                 Ok(Some(message)) => message,
                 Ok(None) => return ControlStreamError::Protocol("the gateway closed the stream"),
                 Err(error) => return error.into(),
@@ -72,6 +91,13 @@ impl SessionReader {
                     tracing::debug!(%gateway, kind, %error, "dropped an invalid message");
                 }
             }
+        }
+    }
+
+    fn report_lag(&self, queue: &mpsc::Sender<ToGateway>) {
+        for report in self.feed.lag_reports(Instant::now()) {
+            // the next tick repeats it
+            let _ = queue.try_send(report);
         }
     }
 

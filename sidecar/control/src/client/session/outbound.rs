@@ -129,6 +129,11 @@ impl SessionWriter {
         }
     }
 
+    /// The queue for messages that may be dropped, if the gateway supports reports.
+    pub(super) fn report_queue(&self) -> Option<mpsc::Sender<ToGateway>> {
+        self.report_queue.clone()
+    }
+
     /// Sends the full state and then changes until the stream ends. Returns the cause.
     pub(super) async fn run(mut self) -> ControlStreamError {
         match self.send_updates().await {

@@ -9,7 +9,7 @@ use super::kinds::{Kind, service};
 use super::sidecar::{Exit, Sidecar};
 use crate::client::configuration_feed::ConfigurationFeed;
 use causeway_model::{Revision, splitmix64};
-use causeway_wire::control::{Gateways, INCARNATIONS, Registered, RoutesKnown};
+use causeway_wire::control::{Gateways, INCARNATIONS, Registered, RoutesKnown, ToGateway};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
@@ -225,6 +225,10 @@ impl History {
             let gateways = self.registries[session.registry].facts();
             session.feed.handle(Gateways { gateways }.into(), self.now).unwrap();
             assert_eq!(session.feed.is_replaced(), session.registry != self.followed);
+            let reports = session.feed.lag_reports(self.now);
+            if reports.iter().any(|report| matches!(report, ToGateway::RunsAs(_))) {
+                session.sent.remove(&Kind::Assignment);
+            }
             for kind in Kind::all() {
                 self.send(session, kind);
             }

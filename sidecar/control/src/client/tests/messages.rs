@@ -2,8 +2,7 @@
 
 use super::cluster::{Log, Registry};
 use super::kinds::{Kind, access, placement, route, service};
-use super::sidecar::{Exit, Sidecar};
-use crate::bootstrap::RestoredState;
+use super::sidecar::Sidecar;
 use crate::client::ControlClient;
 use crate::client::configuration_feed::ConfigurationFeed;
 use crate::store::PLATFORM_GRACE;
@@ -141,18 +140,82 @@ async fn a_flood_of_services_is_bounded_and_evicts_none_in_use() {
 }
 
 #[tokio::test]
-async fn an_only_gateway_replaces_the_policies_of_an_earlier_release() {
-    let registry = Registry::new(8, Vec::new(), Log::new());
-    let sidecar = Sidecar::start(None, &registry, 0).unwrap();
-    set(&mut sidecar.connect(&registry, 0), Kind::Access, 90, 7);
-    for count in [1, 3] {
-        let mut saved = sidecar.state_after(Exit::RolledBack).unwrap();
-        let mut attached = registry.attached(0);
-        saved.gateways.truncate(count);
-        attached.gateways.truncate(count);
-        let mut state = RestoredState::from(saved);
-        state.attach(&registry.origin(0), &attached).unwrap();
-        let held = state.store.access.get(&service()).unwrap();
-        assert_eq!(held.revision_in(state.store.incarnations.current()).is_none(), count == 1);
+async fn only_a_revision_that_the_registry_never_had_is_given_up() {
+    for kind in [Kind::Access, Kind::Egress, Kind::Trust] {
+        let (client, [mut earlier, mut feed]) = connected(INCARNATIONS);
+        set(&mut earlier, kind, 90, 7);
+        for (unknown, expected) in [(89, 7), (90, 3)] {
+            set(&mut feed, kind, 10, 3);
+            let reports = feed.lag_reports(Instant::now());
+            let [ToGateway::NewerRevisions(report)] = &reports[..] else { panic!("{reports:?}") };
+            assert_eq!(report.policies.max(report.trust), Revision(90), "{kind:?}");
+            send(&mut feed, UnknownRevision { revision: Revision(unknown) });
+            set(&mut feed, kind, 10, 3);
+            assert_eq!(kind.observe(&client), Some(expected), "{kind:?}");
+        }
+        assert_eq!(feed.lag_reports(Instant::now()), []);
     }
+}
+
+#[tokio::test]
+async fn only_a_policy_that_may_deny_more_makes_a_service_outdated() {
+    for (newer, older, expected) in
+        [(7, 0, Some(vec![service()])), (0, 7, Some(vec![])), (7, 7, None)]
+    {
+        let (_client, [mut current, mut lagging]) = connected(INCARNATIONS);
+        set(&mut lagging, Kind::Access, 10, older);
+        set(&mut current, Kind::Access, 20, newer);
+        let report = |services| {
+            NewerRevisions { policies: Revision(20), trust: Revision(0), services }.into()
+        };
+        assert_eq!(lagging.lag_reports(Instant::now()).pop(), expected.map(report));
+        assert_eq!(current.lag_reports(Instant::now()), []);
+    }
+}
+
+#[tokio::test]
+async fn only_a_sidecar_that_lacks_a_missed_change_stops_using_its_policies() {
+    for (revision, held, expected) in
+        [(5, 0, None), (12, 0, None), (15, 7, Some(7)), (25, 0, Some(0))]
+    {
+        let (client, [mut other, mut lagging]) = connected(INCARNATIONS);
+        set(&mut other, Kind::Access, revision, held);
+        send(&mut lagging, OutdatedPolicies { services: vec![(service(), Revision(20))] });
+        set(&mut lagging, Kind::Access, 10, 0);
+        assert_eq!(Kind::Access.observe(&client), expected, "revision {revision}");
+        set(&mut other, Kind::Access, revision, held);
+        assert_eq!(Kind::Access.observe(&client), expected, "another gateway knows no better");
+        send(&mut lagging, OutdatedPolicies { services: Vec::new() });
+        set(&mut lagging, Kind::Access, 10, 0);
+        assert_eq!(Kind::Access.observe(&client), Some(held), "revision {revision}");
+    }
+}
+
+#[tokio::test]
+async fn an_older_assignment_applies_only_if_its_gateway_repeats_it() {
+    let (client, [mut lost, mut feed]) = connected(INCARNATIONS);
+    set(&mut feed, Kind::Assignment, 10, 3);
+    set(&mut lost, Kind::Assignment, 20, 7);
+    client.shared.on_session_closed(NodeId(1), Instant::now());
+    assert_eq!(feed.lag_reports(Instant::now()), []);
+    let later = Instant::now() + PLATFORM_GRACE;
+    client.shared.expire(later);
+    assert_eq!(Kind::Assignment.observe(&client), Some(7));
+    assert!(matches!(feed.lag_reports(later)[..], [ToGateway::RunsAs(_)]));
+    feed.handle(Kind::Assignment.messages(10, 3).remove(0), later).unwrap();
+    assert_eq!(Kind::Assignment.observe(&client), Some(3));
+}
+
+#[tokio::test]
+async fn outdated_policies_are_asked_for_again_when_their_gateway_is_lost() {
+    let (client, [mut lost, mut other]) = connected(INCARNATIONS);
+    set(&mut other, Kind::Access, 10, 0);
+    send(&mut lost, OutdatedPolicies { services: vec![(service(), Revision(20))] });
+    set(&mut lost, Kind::Access, 10, 0);
+    assert_eq!(other.lag_reports(Instant::now()), []);
+    client.shared.on_session_closed(NodeId(1), Instant::now());
+    assert_eq!(Kind::Access.observe(&client), None);
+    assert_eq!(other.lag_reports(Instant::now()), [NewerRevisions::default().into()]);
+    set(&mut other, Kind::Access, 10, 0);
+    assert_eq!(Kind::Access.observe(&client), Some(0));
 }
