@@ -105,7 +105,8 @@ async fn run(
         match issue_tls_config(&state.replica, &names) {
             Ok(config) => {
                 tls.send_replace(config);
-                (signed_by, signed) = (signs, SystemTime::now());
+                signed_by = signs;
+                signed = SystemTime::now();
                 tracing::info!("the admin API has a new certificate");
             }
             Err(error) => {
@@ -207,7 +208,8 @@ impl ContextWriter {
         } else {
             tracing::info!(context = name, path = %path.display(), "CLI context written");
         }
-        (self.written, self.failed) = (Some(written), false);
+        self.written = Some(written);
+        self.failed = false;
     }
 }
 

@@ -56,7 +56,8 @@ impl CpuWaitMeter {
             longest = longest.max(waited);
         }
         let elapsed = now.duration_since(self.read_at).as_nanos().max(1);
-        (self.threads, self.read_at) = (threads, now);
+        self.threads = threads;
+        self.read_at = now;
         u8::try_from((longest.as_nanos() * 100 / elapsed).min(100)).unwrap_or(100)
     }
 }

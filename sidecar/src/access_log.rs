@@ -155,11 +155,15 @@ impl AccessLogEntry {
     /// Starts an entry for a hedge of this request.
     pub(crate) fn for_hedge(&self, drain_guard: DrainGuard) -> Self {
         let mut other = Self::new(self.kind, self.direction, &self.metrics, drain_guard);
-        (other.started, other.src, other.src_addr) =
-            (self.started, self.src.clone(), self.src_addr);
-        (other.service, other.dst_addr) = (self.service.clone(), self.dst_addr);
-        (other.http, other.rule) = (self.http.clone(), self.rule.clone());
-        (other.role, other.trace) = (AttemptRole::Unused, self.trace);
+        other.started = self.started;
+        other.src = self.src.clone();
+        other.src_addr = self.src_addr;
+        other.service = self.service.clone();
+        other.dst_addr = self.dst_addr;
+        other.http = self.http.clone();
+        other.rule = self.rule.clone();
+        other.role = AttemptRole::Unused;
+        other.trace = self.trace;
         other
     }
 
@@ -374,7 +378,8 @@ impl AccessLogEntry {
         for (kind, step) in [(self.kind, -1), (LogEntryKind::Request, 1)] {
             kind.counters(&self.meter.totals).1.inc_by(step);
         }
-        (self.kind, self.meter.timed_from) = (LogEntryKind::Request, None);
+        self.kind = LogEntryKind::Request;
+        self.meter.timed_from = None;
         self.meter.totals.requests.inc();
     }
 

@@ -405,9 +405,10 @@ mod tests {
             .with("token", token().to_string())
             .with("overlay", "127.0.0.1:0");
         let mut config = config(dir.path(), options);
-        (config.capture.capture, config.capture.outbound_port) =
-            (CaptureMode::Redirect, port.port());
-        (config.capture.capture_udp, config.capture.ipv6) = (false, false);
+        config.capture.capture = CaptureMode::Redirect;
+        config.capture.outbound_port = port.port();
+        config.capture.capture_udp = false;
+        config.capture.ipv6 = false;
         config.capture.dns_listen = vec!["127.0.0.1:0".parse().unwrap()];
         config.capture.dns_upstream = vec!["127.0.0.1:9".parse().unwrap()];
         let read = async {

@@ -86,7 +86,8 @@ impl StatusMonitor {
             // a reading costs more than the rest of the check, and a short period says little
             let period = if self.overlay.is_idle() { IDLE_STATUS_INTERVAL } else { CHECK_INTERVAL };
             if read_at.elapsed() + CHECK_INTERVAL / 2 >= period {
-                (waited, read_at) = (cpu_wait.percent(), Instant::now());
+                waited = cpu_wait.percent();
+                read_at = Instant::now();
             }
         }
     }

@@ -94,7 +94,8 @@ mod tests {
             after: None,
         };
         assert_eq!(line(&document), "export/orders.shop created");
-        (document.action, document.state) = (ApplyAction::Unchanged, ApplyProgress::Planned);
+        document.action = ApplyAction::Unchanged;
+        document.state = ApplyProgress::Planned;
         assert_eq!(line(&document), "export/orders.shop unchanged (dry run)");
     }
 }

@@ -120,7 +120,8 @@ impl EvacuateArgs {
                 std::thread::sleep(POLL_INTERVAL);
                 let mut all = api.get::<Vec<EvacuationInfo>>(PATH).into_iter().flatten();
                 if let Some(new) = all.find(|info| key(info) == key(&latest) && *info != latest) {
-                    (latest, changed_at) = (new, Instant::now());
+                    latest = new;
+                    changed_at = Instant::now();
                 }
             }
         });

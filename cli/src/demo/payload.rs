@@ -16,7 +16,8 @@ pub(super) fn fill(offset: u64, out: &mut [u8]) {
         let len = (WORD_BYTES - from).min(rest.len());
         let (head, tail) = rest.split_at_mut(len);
         head.copy_from_slice(&bytes[from..from + len]);
-        (rest, at) = (tail, at + len as u64);
+        rest = tail;
+        at += len as u64;
     }
 }
 

@@ -66,8 +66,11 @@ fn load(context: &str) -> Result<Config, KubeconfigError> {
     if config.cluster_url.scheme_str() != Some("https") {
         // Credentials are only sent over TLS.
         let user = &mut config.auth_info;
-        (user.token, user.token_file, user.password) = (None, None, None);
-        (user.exec, user.auth_provider) = (None, None);
+        user.token = None;
+        user.token_file = None;
+        user.password = None;
+        user.exec = None;
+        user.auth_provider = None;
     }
     if let Some(plugin) = &mut config.auth_info.exec {
         // Standard input belongs to the command.

@@ -243,7 +243,8 @@ impl RemovedItems {
         let mut at = &*remaining;
         let mut reach = 0;
         while let Some(next) = steps.get(reach).and_then(|step| child(at, step)) {
-            (at, reach) = (next, reach + 1);
+            at = next;
+            reach += 1;
         }
         let original_path = self.original_steps(&steps[..reach]);
         let value = steps[..reach].iter().try_fold(&mut *remaining, child_mut).map(Value::take);

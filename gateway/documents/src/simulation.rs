@@ -49,7 +49,8 @@ impl<'a> CatalogSimulation<'a> {
     /// Frees what the steps so far have stored, except for services.
     pub(crate) fn discard(&mut self) {
         if let Some(catalog) = &self.with_services {
-            (self.catalog, self.is_partial) = (catalog.clone(), true);
+            self.catalog = catalog.clone();
+            self.is_partial = true;
         }
     }
 }

@@ -53,7 +53,8 @@ impl FieldErrors {
     /// Records the document's kind and name, if present.
     pub(crate) fn set_resource(&mut self, kind: Option<&str>, name: Option<&str>) {
         let cut = |text: &str| text.chars().take(MAX_VALUE_CHARS).collect();
-        (self.kind, self.name) = (kind.map(cut), name.map(cut));
+        self.kind = kind.map(cut);
+        self.name = name.map(cut);
     }
 
     /// Sets the paths whose values must be masked.

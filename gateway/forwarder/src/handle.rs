@@ -164,7 +164,8 @@ impl Forwarder {
             status.drops_large_packets = (status.over_tcp || responding.is_none())
                 && targets.iter().chain(balanced).any(|target| target.drops_large_packets());
             if status.is_return_path {
-                (status.addr, status.ports) = (targets[0].addr, 1);
+                status.addr = targets[0].addr;
+                status.ports = 1;
             }
             if status.over_tcp {
                 status.addr = aliases.sources.get(&status.addr).copied().unwrap_or(targets[0].addr);

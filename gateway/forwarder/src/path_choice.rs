@@ -118,7 +118,8 @@ impl LinkPathState {
                 let padding = plan.padding;
                 tracing::debug!(%cluster, ?padding, paths = ?selector.report(), "path trial");
             }
-            (self.plan, self.is_outdated) = (plan, false);
+            self.plan = plan;
+            self.is_outdated = false;
         }
         let interval = if self.plan.watched.is_empty() { IDLE_INTERVAL } else { BUSY_INTERVAL };
         self.next_poll.get_or_insert(now + interval);

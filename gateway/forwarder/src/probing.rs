@@ -201,7 +201,8 @@ impl ProbeThrottle {
             self.requested_interval_ms = (self.requested_interval_ms * rate
                 / Self::MAX_REPLIES_PER_SECOND)
                 .clamp(Self::MIN_INTERVAL_MS, Self::MAX_INTERVAL_MS);
-            (self.window_start_ms, self.replies) = (now_ms, 0);
+            self.window_start_ms = now_ms;
+            self.replies = 0;
         }
     }
 }

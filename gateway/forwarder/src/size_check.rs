@@ -74,14 +74,16 @@ impl SizeCheck {
             return None;
         }
         self.usual_rtt = Some((usual_rtt * 31 + rtt) / 32);
-        (self.sent, self.last_sent) = (self.sent + 1, Some(now));
+        self.sent += 1;
+        self.last_sent = Some(now);
         Some(self.sent)
     }
 
     /// Handles the verified reply to padded probe `seq`.
     pub(super) fn on_answer(&mut self, seq: u64) {
         if (self.settled + 1..=self.sent).contains(&seq) {
-            (self.settled, self.has_failed) = (self.sent, false);
+            self.settled = self.sent;
+            self.has_failed = false;
         }
     }
 }

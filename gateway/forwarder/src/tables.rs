@@ -123,7 +123,8 @@ impl ForwardingTables {
     /// gateways changed.
     fn add_transit(&mut self, old: Option<&Self>) {
         if let Some(old) = old.filter(|old| self.has_same_paths(old)) {
-            (self.transit, self.detours) = (old.transit.clone(), old.detours.clone());
+            self.transit = old.transit.clone();
+            self.detours = old.detours.clone();
             return;
         }
         // a link that was just removed has no targets
@@ -143,7 +144,8 @@ impl ForwardingTables {
             });
             Some((to, detours.collect()))
         });
-        (self.transit, self.detours) = (Arc::new(hops.collect()), Arc::new(detours.collect()));
+        self.transit = Arc::new(hops.collect());
+        self.detours = Arc::new(detours.collect());
     }
 
     fn sibling_targets(

@@ -315,7 +315,8 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
             };
             if run.action != Some(action) {
                 self.finish_run(&run, at, message);
-                (run.start, run.action) = (at, Some(action));
+                run.start = at;
+                run.action = Some(action);
             }
             at += datagram.len();
         }

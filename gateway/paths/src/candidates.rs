@@ -109,7 +109,9 @@ impl CandidateSet {
         self.working = working().map(|path| path.id).collect();
         self.lowest_rtt =
             self.working.iter().map(|id| self.base_rtt(*id)).min().unwrap_or_default();
-        (self.now, self.all, self.is_default_preferred) = (now, all, tier == Some(0));
+        self.now = now;
+        self.all = all;
+        self.is_default_preferred = tier == Some(0);
     }
 
     pub(crate) fn base_rtt(&self, id: LinkPathId) -> Duration {

@@ -75,7 +75,8 @@ impl PathDiversion {
         }
         if let Some(trial) = self.trial.take_if(|trial| trial.age(paths.now) >= RETURN_TRIAL) {
             let has_passed = self.finish_trial(paths, trial).unwrap_or(false);
-            (self.is_confirmed, self.lowest_delay) = (!has_passed, Duration::MAX);
+            self.is_confirmed = !has_passed;
+            self.lowest_delay = Duration::MAX;
             return has_passed && paths.now >= self.held_until;
         }
         if let Some(recent) = paths.measure(self.cause.path, paths.ago(IDLE_CHECK / 4)) {
@@ -115,7 +116,8 @@ impl PathDiversion {
             && !self.is_clean_when_idle
             && (has_just_left || self.limit().is_none())
         {
-            (self.cause.fault, self.is_confirmed) = (fault, true);
+            self.cause.fault = fault;
+            self.is_confirmed = true;
         } else if has_just_left && self.is_clean_when_idle && self.cause.peak >= MIN_TRIAL_RATE / 8
         {
             self.cause.fault = PathFault::Throttled(self.cause.rate);

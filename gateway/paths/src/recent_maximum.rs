@@ -14,7 +14,8 @@ pub(crate) struct RecentMaximum<T> {
 impl<T: Copy + Ord> RecentMaximum<T> {
     pub(crate) fn record(&mut self, now: Instant, value: T) {
         if self.period_ends.is_none_or(|end| now >= end) {
-            (self.values, self.period_ends) = ([self.values[1], None], Some(now + PERIOD));
+            self.values = [self.values[1], None];
+            self.period_ends = Some(now + PERIOD);
         }
         self.values[1] = self.values[1].max(Some(value));
     }

@@ -183,7 +183,8 @@ impl PathSelector {
                 PathDiversion::new(now, found, to, hold)
             });
             let diversion = self.diversion.insert(diversion);
-            (diversion.to, diversion.kept) = (to, kept);
+            diversion.to = to;
+            diversion.kept = kept;
         }
         self.record_move();
     }
@@ -197,7 +198,8 @@ impl PathSelector {
     fn plan(&self) -> PathPlan {
         let mut plan = PathPlan::default();
         if let Some(diversion) = &self.diversion {
-            (plan.chosen, plan.kept) = (Some(diversion.to), diversion.kept.clone());
+            plan.chosen = Some(diversion.to);
+            plan.kept = diversion.kept.clone();
             plan.tunnel_to = diversion.to.is_tcp().then_some(diversion.to.node);
             plan.watched
                 .extend(diversion.is_checking(self.paths.now).then_some(diversion.cause.path));

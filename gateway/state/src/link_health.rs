@@ -255,7 +255,8 @@ impl LinkMonitor {
         self.core.update_idle(now);
         if self.core.is_idle() {
             self.publish_heartbeats(now, unix_ms);
-            (self.dirty, self.wake) = (false, self.core.poll_timeout(now));
+            self.dirty = false;
+            self.wake = self.core.poll_timeout(now);
         }
         self.core.is_idle()
     }

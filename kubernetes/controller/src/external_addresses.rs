@@ -123,7 +123,8 @@ impl ExternalAddresses {
                                      cannot reach it"
                                 );
                             }
-                            (is_missing, failed) = (is_empty, false);
+                            is_missing = is_empty;
+                            failed = false;
                         }
                         // A starting gateway has no context yet.
                         Err(error) => tracing::debug!(

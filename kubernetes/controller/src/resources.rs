@@ -95,7 +95,8 @@ impl TrackedObject {
     fn reschedule(&mut self, is_settled: bool) {
         if is_settled {
             let later = RESYNC_INTERVAL / RESYNC_SHARDS * self.shard();
-            (self.due, self.attempts) = (Instant::now() + RESYNC_INTERVAL + later, 0);
+            self.due = Instant::now() + RESYNC_INTERVAL + later;
+            self.attempts = 0;
         } else {
             self.due = Instant::now() + RETRY_BACKOFF.delay_after(self.attempts);
             self.attempts = self.attempts.saturating_add(1);

@@ -190,7 +190,8 @@ impl CertificateManager {
         let is_new = authority.trusted != self.authority.trusted;
         if is_new || !is_recent(self.signed_at, TTL - RENEW_BEFORE) {
             self.tls.send_replace(authority.server_config(&self.names)?);
-            (self.authority, self.signed_at) = (authority, SystemTime::now());
+            self.authority = authority;
+            self.signed_at = SystemTime::now();
         }
         set_ca_bundle::<MutatingWebhookConfiguration>(
             &self.client,

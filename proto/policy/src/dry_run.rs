@@ -45,7 +45,8 @@ impl DryRunCounter {
         if let Some(row) = known.and_then(|known| known.get_mut(&key)) {
             row.count = row.count.saturating_add(count);
             if at >= row.at {
-                (row.at, row.last) = (at, last);
+                row.at = at;
+                row.last = last;
             }
         } else if all < self.max_entries
             && self.services.get(&service).map_or(0, BTreeMap::len) < self.max_per_service

@@ -267,7 +267,8 @@ impl PathState {
         }
         self.answered_in_a_row =
             if seq == self.answered + 1 { self.answered_in_a_row + 1 } else { 0 };
-        (self.answered, self.latest_rtt) = (seq, sample);
+        self.answered = seq;
+        self.latest_rtt = sample;
         self.last_answer = Some(now);
         self.update_cookie(cookie, &sent);
         self.requested_interval =

@@ -39,11 +39,13 @@ impl SessionWatchdog {
         let received = stats.udp_rx.datagrams;
         let sent = stats.frame_tx.ping + stats.frame_tx.stream;
         if received != self.received {
-            (self.heard_at, self.unacknowledged_since) = (now, None);
+            self.heard_at = now;
+            self.unacknowledged_since = None;
         } else if sent != self.sent {
             self.unacknowledged_since.get_or_insert(now);
         }
-        (self.received, self.sent) = (received, sent);
+        self.received = received;
+        self.sent = sent;
         self.heard_at = probed_at.map_or(self.heard_at, |at| at.max(self.heard_at));
         let is_overdue = |since: Instant| since + self.timeout <= now;
         is_overdue(self.heard_at) || self.unacknowledged_since.is_some_and(is_overdue)

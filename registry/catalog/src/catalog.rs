@@ -277,7 +277,8 @@ impl Catalog {
 
     /// Records that this cluster's own roots or revocations changed at `revision`.
     pub(crate) fn mark_own_trust_changed(&mut self, revision: Revision) {
-        (self.trust_changed, self.own_trust_changed) = (revision, revision);
+        self.trust_changed = revision;
+        self.own_trust_changed = revision;
     }
 
     /// Schedules a purge for a record that expires at `expires_at`.

@@ -157,7 +157,8 @@ impl Roster {
         for id in affected {
             let Some(member) = self.members.get_mut(&id) else { continue };
             if annulled.contains(&id) {
-                (member.departure, member.profile) = (Some(MemberDeparture::Annulled), None);
+                member.departure = Some(MemberDeparture::Annulled);
+                member.profile = None;
             }
             member.refresh(&self.log);
         }

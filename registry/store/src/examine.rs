@@ -104,7 +104,8 @@ fn replay_database(dir: &Path, scope: ReplayScope) -> (DatabaseReport, Option<Ca
         disk::inspect(&report.path, |found, entry| visit_entry(found, entry, &mut members, scope));
     match inspected {
         Ok((bytes, found, faults)) => {
-            (report.bytes, report.faults) = (bytes, faults);
+            report.bytes = bytes;
+            report.faults = faults;
             report.fill_from(&found, members);
             (report, found.catalog)
         }
@@ -210,7 +211,8 @@ impl DatabaseReport {
         self.disk = found.owner.map(|owner| owner.disk.to_string());
         self.vote = found.vote.map(|vote| (vote.term, NodeId(vote.node)));
         self.entries = found.entries;
-        (self.first, self.last) = (found.first.map(index), found.last.map(index));
+        self.first = found.first.map(index);
+        self.last = found.last.map(index);
         self.committed = found.committed.map(index).max(covered);
         self.snapshot = covered.map(Revision);
         let catalog = found.catalog.as_ref();

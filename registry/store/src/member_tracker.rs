@@ -41,7 +41,9 @@ impl MemberTracker {
     pub(crate) fn record_request(&self, node: NodeId, term: u64) {
         self.update(node, |member| {
             if member.term < term {
-                (member.term, member.first_request, member.last_response) = (term, None, None);
+                member.term = term;
+                member.first_request = None;
+                member.last_response = None;
             }
             if member.term == term {
                 member.first_request.get_or_insert_with(Instant::now);

@@ -48,7 +48,8 @@ impl SeriesReader {
         }
         if let Some(rest) = line.strip_prefix("# TYPE ") {
             let (name, kind) = rest.split_once(' ')?;
-            (self.family.name, self.kind) = (name.to_owned(), kind.to_owned());
+            self.family.name = name.to_owned();
+            self.kind = kind.to_owned();
             return None;
         }
         let sample = SampleLine::parse(line)?;

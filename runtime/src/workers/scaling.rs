@@ -65,9 +65,11 @@ impl WorkerScaler {
         self.busy_samples = count(self.busy_samples, is_busy && self.active < self.most);
         self.relaxed_samples = count(self.relaxed_samples, is_relaxed && self.active > self.least);
         if self.busy_samples == SAMPLES_TO_RESIZE {
-            (self.active, self.busy_samples) = (self.active + 1, 0);
+            self.active += 1;
+            self.busy_samples = 0;
         } else if self.relaxed_samples == SAMPLES_TO_RESIZE {
-            (self.active, self.relaxed_samples) = (self.active - 1, 0);
+            self.active -= 1;
+            self.relaxed_samples = 0;
         }
     }
 }

@@ -112,7 +112,8 @@ impl OutlierDetector {
 
     /// Records a response, which resets the failure count. Returns whether that readmits it.
     pub(crate) fn answered(&mut self, now: Instant) -> bool {
-        (self.failures, self.answered_at) = (0, Some(now));
+        self.failures = 0;
+        self.answered_at = Some(now);
         let is_readmitted = self.is_hung && self.state == OutlierState::Trial;
         if is_readmitted {
             self.state = OutlierState::Active;
@@ -157,8 +158,9 @@ impl OutlierDetector {
         self.is_hung = fault == EndpointFault::Hung;
         self.ejections =
             self.ejections.saturating_add(if self.is_hung { HUNG_DOUBLINGS } else { 1 });
-        (self.state, self.counts_from, self.failures) =
-            (OutlierState::Ejected { until }, Some(until), 0);
+        self.state = OutlierState::Ejected { until };
+        self.counts_from = Some(until);
+        self.failures = 0;
         Some(Ejection { fault, duration })
     }
 }

@@ -39,7 +39,8 @@ impl CapturePlan {
         match &config.method {
             CaptureMethod::Redirect(redirect) => {
                 let rules = rules::NftRuleset::new(config, redirect);
-                (plan.nft_script, plan.rule_comments) = (rules.script(), rules.comments());
+                plan.nft_script = rules.script();
+                plan.rule_comments = rules.comments();
                 plan.optional_rules = rules.optional_rules();
                 plan.routes = routes::required(config);
             }

@@ -75,7 +75,8 @@ impl InterimResponses {
         let mut queue = self.shared.queue.lock();
         let bytes = queue.bytes + frame.len();
         if queue.count < MAX_INTERIM && bytes <= MAX_BYTES {
-            (queue.count, queue.bytes) = (queue.count + 1, bytes);
+            queue.count += 1;
+            queue.bytes = bytes;
             queue.frames.push(frame);
             drop(queue);
             self.shared.wake.notify_one();

@@ -256,7 +256,8 @@ impl<K: Clone + Eq + Hash + Send + 'static> AppConnectionPool<K> {
     /// Closes the idle HTTP/1.1 connections of `key`, and lets its entry expire at the next check.
     pub fn close(&self, key: &K) {
         if let Some(entry) = self.0.lock().get_mut(key) {
-            (entry.http1, entry.unused_checks) = (Vec::new(), MAX_UNUSED_CHECKS);
+            entry.http1 = Vec::new();
+            entry.unused_checks = MAX_UNUSED_CHECKS;
         }
     }
 

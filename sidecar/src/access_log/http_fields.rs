@@ -76,7 +76,9 @@ impl HttpLogFields {
     /// Records a response that the mesh generated.
     pub(super) fn read_refusal(&mut self, refusal: &HttpRefusal, hop: RefusingHop) {
         self.wait.end(self.is_grpc);
-        (self.status, self.hop, self.peer_refusal) = (Some(refusal.status()), Some(hop), None);
+        self.status = Some(refusal.status());
+        self.hop = Some(hop);
+        self.peer_refusal = None;
         self.grpc_status =
             if self.is_grpc { u8::try_from(refusal.grpc_status()).ok() } else { None };
     }

@@ -201,7 +201,8 @@ fn resolve_relative<'a>(base: &'a str, relative: &str) -> String {
     let mut directory = parent(base);
     let mut rest = relative.trim_start_matches("./");
     while let Some(above) = rest.strip_prefix("../") {
-        (directory, rest) = (parent(directory), above);
+        directory = parent(directory);
+        rest = above;
     }
     format!("{directory}/{rest}")
 }

@@ -225,7 +225,8 @@ impl EndUserVerifier {
         }
         let changes = self.changes.get();
         if cache.changes != changes {
-            (cache.recent, cache.changes) = (TokenCache::default(), changes);
+            cache.recent = TokenCache::default();
+            cache.changes = changes;
         }
         cache
     }

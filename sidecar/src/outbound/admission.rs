@@ -67,7 +67,9 @@ impl OutboundAdmission {
             &self.metrics,
             self.drain.guard(),
         );
-        (access.src, access.src_addr, access.service) = (src, Some(from), service);
+        access.src = src;
+        access.src_addr = Some(from);
+        access.service = service;
         let _span = enter_span(&access.log_span());
         tracing::debug!(client = %from, "accepted a connection");
         let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else {

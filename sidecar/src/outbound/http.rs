@@ -415,7 +415,8 @@ fn watch_caller(
     access: &mut AccessLogEntry,
 ) {
     if let Some(wait) = access.wait() {
-        (wait.timeout, wait.exit) = (timeout, connection.map(ClientConnection::exit));
+        wait.timeout = timeout;
+        wait.exit = connection.map(ClientConnection::exit);
     }
     if !request.body().is_end_stream() {
         *request.body_mut() = access.watch_upload(std::mem::take(request.body_mut())).boxed();

@@ -176,7 +176,8 @@ impl UdpListener {
             outbound.admission.drain.guard(),
         );
         access.src = Some(outbound.streams.identity());
-        (access.src_addr, access.dst_addr) = (Some(key.from), key.to);
+        access.src_addr = Some(key.from);
+        access.dst_addr = key.to;
         access.protocol = Protocol::Udp;
         let span = access.log_span();
         tokio::spawn(
@@ -191,7 +192,8 @@ impl UdpListener {
         self.refused += 1;
         if self.last_warning.is_none_or(|last_warning| last_warning.elapsed() >= WARN_INTERVAL) {
             tracing::warn!(refused = self.refused, why, "dropping datagrams of new UDP flows");
-            (self.refused, self.last_warning) = (0, Some(Instant::now()));
+            self.refused = 0;
+            self.last_warning = Some(Instant::now());
         }
     }
 }

@@ -128,7 +128,8 @@ impl DirectPaths {
         let mut is_needed = !self.overlay.has_live_gateway();
         for entry in self.entries.lock().get_mut(&peer).into_iter().flatten() {
             if entry.connection == connection {
-                (entry.closing, entry.preferred) = (true, false);
+                entry.closing = true;
+                entry.preferred = false;
                 is_needed |= entry.detached;
             }
         }

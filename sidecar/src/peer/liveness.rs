@@ -42,7 +42,9 @@ impl ConnectionLiveness {
     /// Records the receive counter at `now`.
     pub(super) fn update(&mut self, received: u64, now: Instant) {
         if received != self.received {
-            (self.received, self.last_received, self.awaiting_ack_since) = (received, now, None);
+            self.received = received;
+            self.last_received = now;
+            self.awaiting_ack_since = None;
         } else if now.saturating_duration_since(self.last_checked) > STALL_THRESHOLD {
             self.last_received = now;
             self.awaiting_ack_since = self.awaiting_ack_since.map(|_| now);

@@ -33,7 +33,8 @@ pub(super) fn min_document_count(text: &str) -> usize {
         let has_content =
             !content.trim_start().is_empty() && !content.trim_start().starts_with(['#', '%']);
         if has_content && !open {
-            (count, open) = (count + 1, true);
+            count += 1;
+            open = true;
         }
     }
     count

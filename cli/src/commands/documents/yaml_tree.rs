@@ -112,7 +112,9 @@ impl YamlNode {
         let mut rest = path;
         while !rest.is_empty() {
             let Some((further, at, left)) = node.step(rest) else { break };
-            (node, line, rest) = (further, at, left);
+            node = further;
+            line = at;
+            rest = left;
         }
         line
     }

@@ -177,7 +177,8 @@ mod tests {
     fn waiting_requests_are_not_idle_and_overdue_ones_stand_out() {
         let mut traffic = TrafficSummary { waiting_requests: 3, ..Default::default() };
         assert_eq!(TrafficState::of(&traffic), TrafficState::Waiting);
-        (traffic.requests, traffic.success_ratio) = (10, Some(1.0));
+        traffic.requests = 10;
+        traffic.success_ratio = Some(1.0);
         assert_eq!(TrafficState::of(&traffic), TrafficState::Ok);
         traffic.overdue_requests = 1;
         assert_eq!(TrafficState::of(&traffic), TrafficState::Overdue);

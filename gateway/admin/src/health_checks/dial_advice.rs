@@ -46,7 +46,8 @@ pub(super) fn apply(check: &mut CheckResult, cluster: &ClusterName, failure: &Li
         ),
         LinkDialFault::Unknown => return,
     };
-    (check.cause, check.fix) = (Some(cause), Some(fix));
+    check.cause = Some(cause);
+    check.fix = Some(fix);
 }
 
 /// Replaces the advice to link again, which does not apply to a link that the federation made.

@@ -76,7 +76,8 @@ pub(crate) fn causes(state: &GatewayState) -> Vec<DiagnosedCause> {
         }
         for service in catalog.services_of(identity) {
             let mut at = local(&state.replica, LocationKind::Sidecar, workload);
-            (at.service, at.host) = (Some(service.name.to_string()), Some(host.clone()));
+            at.service = Some(service.name.to_string());
+            at.host = Some(host.clone());
             causes.push(cause(Reason::LostSidecar, at, &detail, REMEDY));
             set_age(causes.last_mut(), Some(since.elapsed()));
         }

@@ -89,7 +89,8 @@ impl MeasurementSender {
         };
         let (seq, sent_at) = self.probes.entry(detour.hop.next).or_insert((0, now));
         if *seq == 0 || now >= *sent_at + interval {
-            (*seq, *sent_at) = (*seq + 1, now);
+            *seq += 1;
+            *sent_at = now;
             link.send_probe(detour, *seq);
         }
         interval

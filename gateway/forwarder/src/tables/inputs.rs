@@ -154,7 +154,8 @@ impl ForwarderInputs {
         &mut self,
         workloads: impl Iterator<Item = (WorkloadId, Option<NodeId>)>,
     ) {
-        (self.endpoints, self.remote_workloads) = (ShardedMap::default(), ShardedMap::default());
+        self.endpoints = ShardedMap::default();
+        self.remote_workloads = ShardedMap::default();
         workloads.for_each(|(workload, through)| self.set_workload(workload, through));
     }
 
@@ -185,7 +186,8 @@ impl ForwarderInputs {
         if (&self.links, &self.siblings) == (&links, &siblings) {
             return;
         }
-        (self.links, self.siblings) = (links, siblings);
+        self.links = links;
+        self.siblings = siblings;
         let listening = self.siblings.values().flatten().copied().collect();
         let Self { sources, links, siblings, .. } = self;
         sources.sync_gateways(listening, |class| is_admissible(links, siblings, class));

@@ -178,7 +178,8 @@ impl<'h> IncomingHandler<'h> {
         self.newest = Some(facts.revision);
         self.unapplied = Some((facts.clone(), now));
         // Pending facts are superseded, whether or not these differ from the registry.
-        (self.facts, self.facts_due) = (None, None);
+        self.facts = None;
+        self.facts_due = None;
         if registry_updates::is_new(&self.state.replica.catalog(), self.peer, &facts) {
             let is_leader = self.state.replica.is_leader();
             let delay = if is_leader {

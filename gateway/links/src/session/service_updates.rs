@@ -106,7 +106,8 @@ impl<'h> ServiceUpdates<'h> {
 
     /// Makes a digest due now. The one after it waits for the next idle heartbeat.
     pub(super) fn send_digest_early(&mut self, now: Instant) {
-        (self.exports.digest_due, self.exports.digest_pause) = (now, LOSS_TIMEOUT);
+        self.exports.digest_due = now;
+        self.exports.digest_pause = LOSS_TIMEOUT;
     }
 
     /// The next update to send, endpoints first.

@@ -116,7 +116,8 @@ impl LinkTable {
                 if peer.evacuated != shares {
                     change.changed.extend(peer.imports.imports().map(|import| import.name()));
                 }
-                (peer.evacuated, peer.evacuated_version) = (shares, version);
+                peer.evacuated = shares;
+                peer.evacuated_version = version;
             }
             ((), change)
         });

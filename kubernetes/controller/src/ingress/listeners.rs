@@ -64,7 +64,8 @@ impl<'a> PlannedListener<'a> {
         };
         listener.restrict_kinds();
         if let Err(problem) = listener.add_certificates(objects, namespace) {
-            (listener.unresolved, listener.entry) = (Some(problem), None);
+            listener.unresolved = Some(problem);
+            listener.entry = None;
         }
         listener
     }

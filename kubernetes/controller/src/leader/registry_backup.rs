@@ -62,7 +62,8 @@ impl BackupReconciler {
             && has_key
             && bytes == self.backup
         {
-            (self.verified, self.seal_key) = (versions, seal_key.to_vec());
+            self.verified = versions;
+            self.seal_key = seal_key.to_vec();
         } else if backup_secrets::write(secrets, state, seal_key, &self.backup).await? && is_lost {
             tracing::warn!("the Secret with the seal key was deleted or changed: restored it");
         }

@@ -23,7 +23,8 @@ impl ResourceReconciler {
             };
             let route = resolver.resolve(&stored.object.data["spec"]).ok();
             if stored.route != route {
-                (stored.route, stored.due) = (route, Instant::now());
+                stored.route = route;
+                stored.due = Instant::now();
             }
         }
     }

@@ -263,10 +263,12 @@ impl JwksRefresher {
         let keys = publish_result.ok().flatten();
         let changed = keys.is_some();
         self.state_tx.send_modify(|state| {
-            (state.fetch_count, state.in_cooldown, state.last_error) =
-                (state.fetch_count + 1, true, failure);
+            state.fetch_count += 1;
+            state.in_cooldown = true;
+            state.last_error = failure;
             if let Some(keys) = keys {
-                (state.keys, state.loaded) = (Arc::new(keys), true);
+                state.keys = Arc::new(keys);
+                state.loaded = true;
             }
         });
         if changed {

@@ -148,8 +148,9 @@ impl AdaptiveLimit {
             LimitPhase::Track if is_due && round.saturated => self.phase = LimitPhase::Drain,
             LimitPhase::Track if !is_due => self.adjust_limit(mean, round.peak),
             LimitPhase::Measure | LimitPhase::Track => {
-                (self.baseline, self.measured_at, self.phase) =
-                    (Some(mean), now, LimitPhase::Track);
+                self.baseline = Some(mean);
+                self.measured_at = now;
+                self.phase = LimitPhase::Track;
             }
         }
     }

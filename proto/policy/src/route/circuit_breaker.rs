@@ -134,7 +134,8 @@ impl Breaker {
             BreakerState::Open { .. } => None,
             BreakerState::HalfOpen { .. } if !success => Some(self.open(now)),
             BreakerState::HalfOpen { succeeded, since } => {
-                (*succeeded, *since) = (*succeeded + 1, None);
+                *succeeded += 1;
+                *since = None;
                 self.generation += 1;
                 (*succeeded >= self.probes).then(|| self.close(now))
             }
@@ -159,8 +160,8 @@ impl Breaker {
         let longest = self.open_for.saturating_mul(MAX_OPEN_FACTOR);
         let time = Backoff::new(self.open_for, longest).delay_after(self.open_count);
         self.state = BreakerState::Open { until: now.checked_add(time).unwrap_or(now) };
-        (self.generation, self.open_count) =
-            (self.generation + 1, self.open_count.saturating_add(1));
+        self.generation += 1;
+        self.open_count = self.open_count.saturating_add(1);
         BreakerTransition::Opened
     }
 

@@ -51,7 +51,9 @@ impl LossFilter {
         if total >= MIN_INTERVAL_PACKETS * mtu {
             self.recent.rotate_left(1);
             self.recent[7] = u16::try_from(self.lost * 1000 / total).unwrap_or(1000);
-            (self.delivered, self.lost, self.unanswered) = (0, 0, 0);
+            self.delivered = 0;
+            self.lost = 0;
+            self.unanswered = 0;
         }
     }
 }

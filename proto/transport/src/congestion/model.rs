@@ -170,7 +170,8 @@ impl CongestionModel {
         self.round.packets = self.round.packets.saturating_add(1);
         self.round.app_limited |= app_limited;
         if rtt <= self.min_rtt {
-            (self.min_rtt, self.min_rtt_at) = (rtt, now);
+            self.min_rtt = rtt;
+            self.min_rtt_at = now;
         }
         if matches!(self.phase, CongestionPhase::Startup { .. })
             && !app_limited
@@ -217,7 +218,8 @@ impl CongestionModel {
         }
         if matches!(self.phase, CongestionPhase::Startup { .. }) && self.previous.app_limited {
             // the bandwidth has not been measured yet
-            (self.target, self.reduced_at) = (window * 7 / 10, now);
+            self.target = window * 7 / 10;
+            self.reduced_at = now;
         } else {
             // a first loss is usually that of a probe, so it only removes the queue
             let is_first = self.ceiling > self.target && self.min_rtt != Duration::MAX;
@@ -226,7 +228,8 @@ impl CongestionModel {
             } else {
                 self.previous.delivered.min(window * 7 / 8)
             };
-            (self.ceiling, self.reduced_at) = ((window * 7 / 10).max(kept), now);
+            self.ceiling = (window * 7 / 10).max(kept);
+            self.reduced_at = now;
             self.phase = match self.phase {
                 CongestionPhase::Startup { .. } => CongestionPhase::Cruise { rounds_left: 1 },
                 CongestionPhase::Probe { .. } => {
@@ -245,7 +248,8 @@ impl CongestionModel {
     fn record_rate(&mut self, rate: u64, app_limited: bool) {
         self.period_rounds += u32::from(!app_limited);
         if self.period_rounds > BANDWIDTH_PERIOD {
-            (self.bandwidths, self.period_rounds) = ([self.bandwidths[1], 0], 1);
+            self.bandwidths = [self.bandwidths[1], 0];
+            self.period_rounds = 1;
         }
         self.bandwidths[1] = self.bandwidths[1].max(rate);
     }
@@ -255,8 +259,8 @@ impl CongestionModel {
             self.former_bandwidth = 0;
         }
         if !self.has_slowed_down() {
-            (self.former_bandwidth, self.former_at) =
-                (self.former_bandwidth.max(self.bandwidth()), now);
+            self.former_bandwidth = self.former_bandwidth.max(self.bandwidth());
+            self.former_at = now;
         }
     }
 
@@ -284,12 +288,14 @@ impl CongestionModel {
         let is_expired = now.saturating_duration_since(self.min_rtt_at) > MIN_RTT_TTL;
         let next = match self.phase {
             CongestionPhase::ProbeRtt => {
-                (self.min_rtt, self.min_rtt_at) = (recent_rtt, now);
+                self.min_rtt = recent_rtt;
+                self.min_rtt_at = now;
                 CongestionPhase::Cruise { rounds_left: 1 }
             }
             // a sender without enough data builds no queue
             _ if is_expired && self.previous.app_limited => {
-                (self.min_rtt, self.min_rtt_at) = (recent_rtt, now);
+                self.min_rtt = recent_rtt;
+                self.min_rtt_at = now;
                 self.next_phase(before)
             }
             CongestionPhase::Drain | CongestionPhase::Cruise { .. } if is_expired => {

@@ -37,7 +37,10 @@ impl WindowDemand {
             return None;
         }
         let bytes = total.saturating_sub(self.total);
-        (self.since, self.total, self.elapsed, self.rtt) = (now, total, elapsed, rtt);
+        self.since = now;
+        self.total = total;
+        self.elapsed = elapsed;
+        self.rtt = rtt;
         Some(self.per_round_trip(bytes))
     }
 

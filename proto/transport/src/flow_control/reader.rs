@@ -72,7 +72,8 @@ impl InboundTransfer {
 
     pub(super) fn on_end(&mut self, stream: u64) -> Option<StripeClose> {
         let was_complete = self.is_complete();
-        (self.has_ended, self.window) = (true, FREE_STRIPES);
+        self.has_ended = true;
+        self.window = FREE_STRIPES;
         self.reserve();
         self.wake();
         (self.is_complete() && !was_complete).then_some(StripeClose { stream, code: None })

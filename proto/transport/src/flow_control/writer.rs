@@ -286,7 +286,8 @@ impl StripeWriter {
         self.position = next_position(self.position, state);
         stripe.with(|stripe| stripe.set_priority(BULK_PRIORITY - self.position));
         self.unread.push_back((stripe, self.position));
-        (self.opened, self.room) = (self.opened + 1, STRIPE);
+        self.opened += 1;
+        self.room = STRIPE;
         Poll::Ready(Ok(()))
     }
 

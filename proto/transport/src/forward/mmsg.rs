@@ -139,8 +139,12 @@ impl GsoMessages {
         }
         let message = &mut self.slots[self.used];
         self.used += 1;
-        (message.to, message.ecn, message.size) = (to, ecn, run.len().min(stride));
-        (message.bytes, message.segments, message.closed) = (0, 0, false);
+        message.to = to;
+        message.ecn = ecn;
+        message.size = run.len().min(stride);
+        message.bytes = 0;
+        message.segments = 0;
+        message.closed = false;
         message.parts.clear();
         message.add(run, stride);
     }
@@ -160,8 +164,9 @@ impl GsoMessages {
                 }
                 Err(error) => {
                     let (datagrams, lost) = self.slots[at].send_individually(socket, &error);
-                    (sent.datagrams, sent.lost, sent.messages) =
-                        (sent.datagrams + datagrams, sent.lost + lost, sent.messages + datagrams);
+                    sent.datagrams += datagrams;
+                    sent.lost += lost;
+                    sent.messages += datagrams;
                     at += 1;
                 }
             }

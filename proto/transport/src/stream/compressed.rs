@@ -55,7 +55,8 @@ impl CompressingWriter {
                 chunk.advance(part.len());
                 break;
             }
-            (*chunk, written.chunks) = (Bytes::new(), written.chunks + 1);
+            *chunk = Bytes::new();
+            written.chunks += 1;
         }
         Poll::Ready(Ok(written))
     }

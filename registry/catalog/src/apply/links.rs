@@ -195,7 +195,8 @@ impl Catalog {
             return Ok(done([]));
         }
         link.merge_namespaces.clone_from(&c.merge_namespaces);
-        (link.stale, link.transit) = (c.stale, c.transit);
+        link.stale = c.stale;
+        link.transit = c.transit;
         link.changed = context.revision;
         Ok(done([CatalogEvent::LinkChanged(c.cluster.clone())]))
     }

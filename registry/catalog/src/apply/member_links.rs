@@ -112,7 +112,8 @@ impl Catalog {
                 continue;
             }
             if retrusted {
-                (link.trust_changed, self.trust_changed) = (context.revision, context.revision);
+                link.trust_changed = context.revision;
+                self.trust_changed = context.revision;
             }
             events.push(self.store_member_link(context, link));
         }
@@ -166,7 +167,8 @@ impl Catalog {
         for link in former {
             if link.federated {
                 self.links.remove(&link.peer.name);
-                (self.trust_changed, self.access_changed) = (context.revision, context.revision);
+                self.trust_changed = context.revision;
+                self.access_changed = context.revision;
                 events.push(CatalogEvent::LinkRemoved(link.peer.name));
             } else {
                 events.push(self.store_member_link(context, LinkRecord { member: None, ..link }));

@@ -144,7 +144,8 @@ impl FederationMember {
             }
         });
         if let Some((version, _, labels)) = labels.max() {
-            (self.labels_version, self.labels) = (version, labels.clone());
+            self.labels_version = version;
+            self.labels = labels.clone();
         }
     }
 }

@@ -81,7 +81,8 @@ impl PairHealth {
     pub fn handle_open(&mut self, now: Instant) {
         self.opened = now;
         self.due = now;
-        (self.accepts_idle, self.has_idle_peer) = (false, false);
+        self.accepts_idle = false;
+        self.has_idle_peer = false;
     }
 
     /// The end of idleness takes effect at once.

@@ -181,7 +181,8 @@ impl PresenceOutbox {
             if few && self.rows_at.is_some_and(|at| now < at) {
                 return None;
             }
-            (self.burst, self.rows_at) = (own.version, Some(now + config.delta_interval));
+            self.burst = own.version;
+            self.rows_at = Some(now + config.delta_interval);
         }
         let (changes, to) = own.changes_after(from, max_rows);
         self.sent = to;

@@ -58,7 +58,8 @@ pub(super) async fn run(shared: Arc<ClientState>, stop: CancellationToken) {
             _ = queues.changed() => {}
             () = problems_changed => {}
         }
-        (last_status, sent) = (Instant::now(), None);
+        last_status = Instant::now();
+        sent = None;
         if let Some(queue) = reserve(&shared) {
             let status = Some(status_of(&shared));
             sent = status.clone().map(rounded);
@@ -71,7 +72,8 @@ pub(super) async fn run(shared: Arc<ClientState>, stop: CancellationToken) {
 fn rounded(mut status: SidecarStatus) -> SidecarStatus {
     status.paths.sort_by_key(|path| (path.cluster, path.endpoint));
     for path in &mut status.paths {
-        (path.rtt_us, path.congestion_window) = (0, 0);
+        path.rtt_us = 0;
+        path.congestion_window = 0;
     }
     let cpu_wait_percent = status.cpu_wait_percent / 10;
     SidecarStatus { unix_time: 0, gateway_rtt_us: None, cpu_wait_percent, ..status }

@@ -128,7 +128,8 @@ mod tests {
             Name::from_ascii("wWw.example.com.").unwrap(),
             RecordType::CAA,
         ));
-        (asked.metadata.recursion_desired, asked.metadata.checking_disabled) = (true, true);
+        asked.metadata.recursion_desired = true;
+        asked.metadata.checking_disabled = true;
         let mut edns = Edns::new();
         edns.set_dnssec_ok(true).set_max_payload(4096);
         edns.options_mut().insert(EdnsOption::Unknown(10, vec![1; 8]));

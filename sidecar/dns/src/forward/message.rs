@@ -138,7 +138,8 @@ impl UpstreamAnswer {
 
     fn read_edns(&mut self, record: &RawDnsRecord<'_>) {
         let [code_high, _, flags, _] = record.ttl.to_be_bytes();
-        (self.code_high, self.dnssec_ok) = (code_high, flags & 0x80 != 0);
+        self.code_high = code_high;
+        self.dnssec_ok = flags & 0x80 != 0;
         let mut rest = record.data;
         while let [c0, c1, l0, l1, data @ ..] = rest {
             let len = usize::from(u16::from_be_bytes([*l0, *l1]));
@@ -233,7 +234,8 @@ impl UpstreamAnswer {
             let at = 6 + 2 * section;
             let count = usize::from(read_u16(&out[at..]));
             let kept = count.min(left);
-            (left, *missing) = (left - kept, count - kept);
+            left -= kept;
+            *missing = count - kept;
             out[at..at + 2].copy_from_slice(&u16::try_from(kept).unwrap_or_default().to_be_bytes());
         }
         // Additional records may be dropped without setting TC (RFC 2181 section 9).

@@ -30,7 +30,8 @@ impl DnsUpstream {
 
     pub(super) fn record_success(&self) {
         let mut state = self.state.lock();
-        (state.failures, state.down_until) = (0, None);
+        state.failures = 0;
+        state.down_until = None;
     }
 
     pub(super) fn record_failure(&self, now: Instant) {

@@ -88,7 +88,8 @@ impl HedgeSender {
             (first, Some(HedgeResponse { accepted, head, access: winner })) => {
                 tracing::debug!("using the response to the hedge");
                 let mut loser = std::mem::replace(access, winner);
-                (access.role, loser.role) = (AttemptRole::Used, AttemptRole::Unused);
+                access.role = AttemptRole::Used;
+                loser.role = AttemptRole::Unused;
                 if let Some(Err(error)) = &first {
                     record_response_failure(error, &loser);
                     loser.record_failure(error.reason(), error);

@@ -102,7 +102,8 @@ impl RequestProxy {
         let mut response = match client.admit(&mut request) {
             Ok(IngressRequest { target: HostTarget { mut route, assigned, .. }, from, permit }) => {
                 context.assigned = assigned;
-                (context.from, open.permit) = (Some(from), Some(Box::new(permit)));
+                context.from = Some(from);
+                open.permit = Some(Box::new(permit));
                 // a service's routes arrive with its first view
                 let known = async { route.view.wait_for(Option::is_some).await.is_ok() };
                 match timeout(self.admission.limits.connect_timeout.get(), known).await {
@@ -142,7 +143,8 @@ impl RequestProxy {
         let metrics = &self.admission.metrics;
         let guard = self.admission.drain.guard();
         let mut access = AccessLogEntry::for_request(TrafficDirection::Outbound, metrics, guard);
-        (access.src, access.src_addr) = (Some(self.streams.identity()), Some(client.peer));
+        access.src = Some(self.streams.identity());
+        access.src_addr = Some(client.peer);
         access.record_request(HttpLogFields::from_request(request), request.headers());
         let format = ErrorFormat::for_request(request.headers());
         refuse_request(reason, text, RefusingHop::Client, format, access)

@@ -68,7 +68,8 @@ impl MirrorSender {
     ) {
         let mut access = request_log_entry(&self.admission, self.streams.identity(), &route);
         access.rule = Some("copy".to_owned());
-        (access.role, access.trace) = (AttemptRole::Mirror, trace);
+        access.role = AttemptRole::Mirror;
+        access.trace = trace;
         let AcceptedRequest { mut reader, writer: _writer, lease: _lease, .. } =
             match Box::pin(self.streams.open_with_retries(&mut request, &mut route, &mut access))
                 .await

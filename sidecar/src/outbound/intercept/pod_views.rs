@@ -108,8 +108,8 @@ fn restrict_to_endpoint(view: &ServiceView, endpoint: Option<EndpointView>) -> A
     view.offers.retain(|offer| offer.handle.is_none());
     for offer in &mut view.offers {
         offer.endpoints = endpoint.iter().cloned().collect();
-        (offer.healthy, offer.total) =
-            (u32::from(endpoint.is_some()), u32::from(endpoint.is_some()));
+        offer.healthy = u32::from(endpoint.is_some());
+        offer.total = u32::from(endpoint.is_some());
     }
     Arc::new(view)
 }

@@ -34,7 +34,8 @@ fn replacement_pod(pod: &Pod) -> Pod {
     copy.metadata.annotations = pod.metadata.annotations.clone();
     if let Some(spec) = &mut copy.spec {
         // These are only set after a pod is created.
-        (spec.node_name, spec.ephemeral_containers) = (None, None);
+        spec.node_name = None;
+        spec.ephemeral_containers = None;
     }
     copy
 }

@@ -42,7 +42,8 @@ pub(super) async fn trace(
             trace_call(&state.telemetry, &state.workloads, &call).map_err(|error| error.message);
         let mut last = server(offer, &trace);
         if !is_relayed {
-            (last.rtt_us, last.transport) = (connection.map(|p| p.rtt_us), Some("udp".into()));
+            last.rtt_us = connection.map(|p| p.rtt_us);
+            last.transport = Some("udp".into());
         }
         hops.push(last);
     } else {

@@ -167,7 +167,8 @@ pub async fn report_to_peer(
         }
         if is_far && !observed.crosses_links {
             // These calls would have stayed here anyway.
-            (outcomes.callers.failed_elsewhere, outcomes.servers.failed_elsewhere) = (0, 0);
+            outcomes.callers.failed_elsewhere = 0;
+            outcomes.servers.failed_elsewhere = 0;
         }
         if outcomes.callers.calls > 0 || outcomes.servers.calls > 0 {
             services.push((name, outcomes));
@@ -226,8 +227,8 @@ impl ObservedService {
         place: Option<&ServicePlacement>,
     ) {
         if let Some(place) = place {
-            (self.outcomes.other_copy, self.outcomes.is_pinned) =
-                (place.other_copy, place.is_pinned);
+            self.outcomes.other_copy = place.other_copy;
+            self.outcomes.is_pinned = place.is_pinned;
         }
         let store = state.telemetry.store();
         for (key, counts) in store.endpoints(name, &store.span(seconds, state.telemetry.now())) {

@@ -81,7 +81,8 @@ impl<'a> PlatformRules<'a> {
         }) {
             return hinted;
         }
-        (self.client, self.balancing.ignores_zones) = (None, false);
+        self.client = None;
+        self.balancing.ignores_zones = false;
         self.restrict_local(all)
     }
 

@@ -36,6 +36,7 @@ pub(crate) async fn run(
         let load = OwnLoad { cpu_wait_percent: meter.percent(), packets_per_second };
         *telemetry.load.lock() = load;
         forwarder.record_cpu_wait(load.cpu_wait_percent);
-        (since, before) = (now, packets);
+        since = now;
+        before = packets;
     }
 }
