@@ -25,13 +25,22 @@ pub(crate) async fn wait(admin: GatewayAdminApi, ready: ReadyGuard) {
             .inspect_err(|error| {
                 tracing::debug!(%error, "cannot list the gateways yet");
             })
-            .is_ok_and(|gateways| has_all_voters(&gateways) || votes_in_majority(&gateways))
+            .is_ok_and(|gateways| is_ready(&gateways))
         {
             break;
         }
         sleep(POLL_INTERVAL).await;
     }
     drop(ready);
+}
+
+/// A gateway that has just started may not know yet that its predecessor is dead, or may have only
+/// a part of the log.
+fn is_ready(gateways: &[GatewayDetail]) -> bool {
+    let Some(own) = gateways.iter().find(|gateway| gateway.alive.is_none()) else { return false };
+    let is_predecessor = |other: &&GatewayDetail| other.node != own.node && other.name == own.name;
+    !gateways.iter().filter(is_predecessor).any(votes)
+        && (has_all_voters(gateways) || votes_in_majority(gateways))
 }
 
 fn votes(gateway: &GatewayDetail) -> bool {
@@ -42,14 +51,12 @@ fn is_alive(gateway: &GatewayDetail) -> bool {
     gateway.alive != Some(false)
 }
 
-/// Whether this gateway and a majority vote, and its predecessor does not. Waiting would not bring
-/// the others back, and the webhook needs a ready pod.
+/// Whether this gateway and a majority vote. Waiting would not bring the others back, and the
+/// webhook needs a ready pod.
 fn votes_in_majority(gateways: &[GatewayDetail]) -> bool {
     let (alive, dead): (Vec<_>, Vec<_>) =
         gateways.iter().filter(|gateway| votes(gateway)).partition(|gateway| is_alive(gateway));
-    let own = alive.iter().find(|gateway| gateway.alive.is_none());
-    (1..alive.len()).contains(&dead.len())
-        && own.is_some_and(|own| dead.iter().all(|other| other.name != own.name))
+    (1..alive.len()).contains(&dead.len()) && alive.iter().any(|gateway| gateway.alive.is_none())
 }
 
 /// Whether all voters are alive and their number has reached its target.
@@ -75,7 +82,7 @@ mod tests {
     #[test]
     fn a_majority_that_restarts_does_not_wait_for_the_absent_voter() {
         let of = |second, third| {
-            votes_in_majority(&[
+            is_ready(&[
                 gateway("1", "gw-0", None, 0),
                 gateway("2", "gw-1", Some(second), 0),
                 gateway("3", third, Some(false), 0),
@@ -84,6 +91,18 @@ mod tests {
         assert!(of(true, "gw-2"));
         assert!(!of(false, "gw-2"));
         assert!(!of(true, "gw-0"), "its predecessor still has a vote");
+    }
+
+    #[test]
+    fn a_pod_waits_for_the_vote_of_a_predecessor_that_seems_alive() {
+        let mut all = ["0", "1", "2"].map(|name| gateway(name, name, Some(true), 0)).to_vec();
+        assert!(!is_ready(&all), "it is not in its own registry yet");
+        all.push(GatewayDetail { registry: "learner".into(), ..gateway("3", "2", None, 0) });
+        assert!(!is_ready(&all));
+        all[3].registry = "voter".into();
+        assert!(!is_ready(&all), "the voters are changing");
+        all[2].registry = "learner".into();
+        assert!(is_ready(&all));
     }
 
     #[test]
