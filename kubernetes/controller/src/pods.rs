@@ -266,6 +266,7 @@ impl PodServices {
         kinds.remove(kind);
         if kinds.is_empty() {
             self.exported.remove(key);
+            self.stale.insert(key.clone());
             self.touch_proxies();
         }
         self.exports_changed = true;

@@ -277,6 +277,8 @@ fn manual_endpoints_are_exported_by_proxies() {
     pods.set_sidecar(&serde_json::from_value(proxy).unwrap());
     assert_eq!(lines(pods.take_changes()), ["proxy legacy.shop 80/http=10.0.0.1:80 healthy"]);
     assert_eq!(obstacle(&mut pods), None);
+    pods.remove_exported(&ObjectKey { namespace: "shop".into(), name: "legacy".into() }, "Export");
+    assert_eq!(obstacle(&mut pods), Some("its pods have no sidecars"));
 }
 
 #[test]
