@@ -17,6 +17,7 @@ mod extract;
 mod fixture;
 mod handlers;
 mod health_checks;
+mod ingress_backends;
 mod join_tokens;
 mod malloc_trim;
 mod name_check;

@@ -1,6 +1,7 @@
 //! Lookup of the names known to this gateway.
 
 use super::NameKind;
+use crate::ingress_backends::ingress_backends;
 use crate::wildcard::wildcard_matches;
 use causeway_catalog::{Catalog, LinkRecord, TokenKind};
 use causeway_gateway_state::{ClusterReplica, GatewayState, LinkTable, LiveWorkloads};
@@ -18,6 +19,7 @@ pub(super) struct KnownNames {
     workloads: Arc<LiveWorkloads>,
     links: Arc<LinkTable>,
     catalog: Arc<Catalog>,
+    backends: BTreeSet<ServiceName>,
     /// Kind and name of the documents being applied.
     pending: Arc<BTreeSet<(&'static str, String)>>,
     namespaces: OnceCell<BTreeSet<String>>,
@@ -40,6 +42,7 @@ impl KnownNames {
             workloads: state.workloads.clone(),
             links: state.links.clone(),
             catalog: state.replica.catalog(),
+            backends: ingress_backends(state),
             pending,
             namespaces,
             identities,
@@ -52,6 +55,7 @@ impl KnownNames {
     pub(super) fn contains(&self, name_kind: NameKind, name: &str) -> bool {
         match name_kind {
             NameKind::New => true,
+            NameKind::Service | NameKind::LocalService if self.is_backend(name) => true,
             NameKind::Service => self.is_local(name) || !self.exporting_clusters(name).is_empty(),
             NameKind::LocalService => match name.strip_prefix("*.") {
                 Some(namespace) => namespace == "*" || self.namespaces().contains(namespace),
@@ -204,6 +208,10 @@ impl KnownNames {
             || self.pending.contains(&("Service", name.to_owned()))
     }
 
+    fn is_backend(&self, name: &str) -> bool {
+        name.parse().is_ok_and(|name: ServiceName| self.backends.contains(&name))
+    }
+
     fn pending(&self, kind: &'static str) -> impl Iterator<Item = String> {
         // A range lookup avoids scanning all documents for each document.
         let from = (kind, String::new());
@@ -233,7 +241,9 @@ impl KnownNames {
         self.namespaces.get_or_init(|| {
             let namespace =
                 |name: String| name.rsplit_once('.').map(|(_, namespace)| namespace.to_owned());
-            self.local_services().chain(self.imported_services()).filter_map(namespace).collect()
+            let backends = self.backends.iter().map(ToString::to_string);
+            let all = self.local_services().chain(self.imported_services()).chain(backends);
+            all.filter_map(namespace).collect()
         })
     }
 

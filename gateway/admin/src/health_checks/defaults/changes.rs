@@ -1,5 +1,6 @@
 //! The table of the changes that `defaults` turns on. Each has a row in `docs/defaults.md` too.
 
+use crate::ingress_backends::ingress_backends;
 use causeway_gateway_state::GatewayState;
 use causeway_model::route::{ExternalAuth, RouteRule};
 use causeway_model::{AccessMode, Defaults};
@@ -54,14 +55,15 @@ fn services_with_client_limits(state: &GatewayState) -> BTreeSet<String> {
 fn services_with_replaceable_tokens(state: &GatewayState) -> BTreeSet<String> {
     let catalog = state.replica.catalog();
     let mut services = BTreeSet::new();
-    for service in catalog.services() {
-        let policies = catalog.access_policies_of(&service.name).map(|(_, policy)| policy);
+    let backends = ingress_backends(state);
+    for service in catalog.services().map(|service| &service.name).chain(&backends) {
+        let policies = catalog.access_policies_of(service).map(|(_, policy)| policy);
         let enforced: Vec<_> =
             policies.filter(|policy| policy.mode() == AccessMode::Enforce).collect();
         let verifies_tokens = enforced.iter().any(|policy| !policy.issuers().is_empty());
         let mut checks = enforced.iter().filter_map(|policy| policy.external_check());
         if verifies_tokens && checks.any(|check| can_set_token(&check.server)) {
-            services.insert(service.name.to_string());
+            services.insert(service.to_string());
         }
     }
     services

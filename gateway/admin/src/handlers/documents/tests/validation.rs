@@ -106,3 +106,25 @@ async fn all_errors_are_reported_and_nothing_is_changed() {
     assert!(!fixture.state.replica.catalog().link(&"phx".parse().unwrap()).unwrap().paused);
     fixture.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn apply_and_check_know_a_backend_without_a_sidecar() {
+    let fixture = Fixture::start().await;
+    let ingress = "public.shop".parse().unwrap();
+    let entries = [("backend bare.shop:80".into(), Some("{}".into()))].into();
+    fixture.state.platform.ingresses().get_or_insert_default().apply(ingress, Some(entries));
+    declare(&fixture, "auth.shop:80").await;
+    let keys = "https://127.0.0.1:1/keys";
+    let server = json!({ "protocol": "HTTP", "backendRef": { "name": "auth.shop", "port": 80 } });
+    let spec = json!({
+        "service": "bare.shop",
+        "jwt": [{ "issuer": "https://login.test", "audiences": ["shop"], "jwksUri": keys }],
+        "externalAuth": { "server": server },
+        "rules": [{ "action": "allow" }],
+    });
+    let done = applied(&fixture, &[doc("AccessPolicy", "login.shop", spec)]).await;
+    assert!(done[0].warnings.iter().all(|warning| warning.path != "spec.service"), "{done:?}");
+    let checks = crate::health_checks::check_all(&fixture.state).await;
+    let check = checks.iter().find(|check| check.name.ends_with("replaced tokens")).unwrap();
+    assert_eq!(check.seen, "would affect bare.shop");
+}
