@@ -52,6 +52,9 @@ fn the_survivor_of_an_earlier_releases_restore_is_refused() {
     let mut survivor = iad.gateways.remove(0);
     survivor.process.kill();
     iad.restore_at(survivor.ip, &backup, &old.mesh.path("seal.key"));
+    wait_until(SOON, "the restored gateway has recorded its address", || {
+        old.mesh.run(&["token", "create", "--context", "iad"]).code == Some(0)
+    });
     let app = Service::echo();
     let mut pay = old.mesh.sidecar(&iad, "pay").serve(PAY, app.addr()).start();
     let later = back_up(&old.mesh, &iad, "later.backup");
