@@ -19,11 +19,11 @@ pub struct MissedPolicies {
     replica: Arc<ClusterReplica>,
     changes: Arc<ChangeFeed>,
     reported: Notify,
-    state: Mutex<Reports>,
+    state: Mutex<LagReports>,
 }
 
 #[derive(Default)]
-struct Reports {
+struct LagReports {
     /// A revision at which each service has other policies.
     services: BTreeMap<ServiceName, Revision>,
     /// When the last successful read from the leader began.
@@ -88,7 +88,7 @@ impl MissedPolicies {
                 self.state.lock().has_read_failed = true;
                 self.reported.notify_one();
             } else {
-                let current = Reports { current_at: Some(began), ..Reports::default() };
+                let current = LagReports { current_at: Some(began), ..LagReports::default() };
                 let before = std::mem::replace(&mut *self.state.lock(), current);
                 if !before.services.is_empty() {
                     self.changes.notify_policies();

@@ -284,7 +284,7 @@ impl Configuration {
 
     /// Gives up a revision that the registry has never had.
     pub(super) fn forget_revision(&self, source: Source, revision: Revision) {
-        tracing::info!(%revision, "replacing saved configuration from another registry");
+        tracing::info!(%revision, "replacing configuration saved before a cluster rebuild");
         let mut store = self.store.lock();
         let version = store.delivery(source, revision).version;
         store.forget(version);
