@@ -16,17 +16,16 @@ use causeway_gateway_state::transit_router::DirectStatus;
 use causeway_gateway_state::{GatewayState, StateChange, link_addrs};
 use causeway_identity::{ServerRule, client_config};
 use causeway_links::path_health::PairConnectivity;
-use causeway_model::{Backoff, ClusterId, GatewayFacts, GatewayRole, NodeId, SpiffeId};
+use causeway_model::{Backoff, ClusterId, GatewayFacts, GatewayRole, NodeId, SpiffeId, SpiffeRole};
 use causeway_runtime::InSpan;
 use causeway_transport::gateway::{envelope_addr, envelope_scope, transit_addr};
 use causeway_transport::tunnel::proxy_failure;
-use causeway_transport::{Connection, close_reason_text, race_connect};
+use causeway_transport::{Connection, close_reason_text, peer_identity, race_connect};
 use causeway_wire::alpn;
 use causeway_wire::envelope::EnvelopeScope;
 use gateway_selection::{DialCandidate, DialStatus, select_gateways};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::pin::pin;
 use std::time::{Duration, Instant};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, mpsc};
@@ -48,7 +47,7 @@ const PREFER_TRANSIT_AFTER: Duration = Duration::from_secs(1);
 /// After a gateway responds directly for this long, a direct connection replaces the one through
 /// transit. The cluster with the higher id waits twice as long.
 const REDIAL_DIRECT_AFTER: Duration = Duration::from_secs(10);
-/// After a dial is unanswered for this long, the addresses are checked for another cluster.
+/// After a dial is unanswered for this long, the addresses are checked for another gateway.
 const IDENTIFY_AFTER: Duration = Duration::from_millis(1500);
 /// Maximum number of addresses tried per gateway.
 const MAX_ADDRESSES: usize = 8;
@@ -295,15 +294,21 @@ async fn dial(
     should_warn: bool,
 ) -> Option<Duration> {
     let cluster = peer.cluster.name.clone();
-    let node = peer.node;
+    let mut node = peer.node;
     tracing::debug!(addrs = ?gateway.link_addrs, ?mode, "dialing");
-    let mut connecting = pin!(connect(state, &peer, gateway, mode));
+    let mut connecting = Box::pin(connect(state, &peer, gateway, mode));
     let connected = tokio::select! {
         connected = &mut connecting => connected,
-        Some(found) = find_foreign_cluster(state, &peer, gateway) => {
-            connecting.await.or(Err(found))
+        Some(found) = find_replacement(state, &peer, gateway) => match found {
+            Ok((replacement, connection)) => {
+                node = replacement;
+                Ok(connection)
+            }
+            Err(foreign) => (&mut connecting).await.or(Err(foreign)),
         }
     };
+    drop(connecting);
+    let peer = LinkedGateway { node, ..peer };
     if let Err(failure) = &connected {
         peer.record_dial_failure(&state.links, failure.clone());
     }
@@ -337,25 +342,37 @@ async fn dial(
         }
     };
     let started = Instant::now();
-    session::run(state, &connection, peer.clone(), send, recv).await.then(|| started.elapsed())
+    session::run(state, &connection, peer, send, recv).await.then(|| started.elapsed())
 }
 
-/// Returns the handshake error if another cluster responds at the addresses of `gateway`.
+/// Connects to an unknown gateway of the cluster at the addresses of `gateway`, or returns the
+/// handshake error if another cluster responds there.
 ///
-/// A cluster rebuilt with the same trust domain has the same ID, and drops packets for its former
-/// gateways. So this asks for any gateway. A connection that succeeds is closed unused.
-async fn find_foreign_cluster(
+/// A restored or rebuilt cluster has the same ID, and drops packets for its former gateways. So
+/// this asks for any gateway. If both clusters were restored, nothing else connects them.
+async fn find_replacement(
     state: &GatewayState,
     peer: &LinkedGateway,
     gateway: &GatewayFacts,
-) -> Option<LinkDialFailure> {
+) -> Option<Result<(NodeId, Connection), LinkDialFailure>> {
     tokio::time::sleep(IDENTIFY_AFTER).await;
     if !state.links.with_peer(peer.cluster.id, |linked| linked.sessions.is_empty())? {
         return None;
     }
     let any = LinkedGateway { node: NodeId::ANY, ..peer.clone() };
-    let failure = connect(state, &any, gateway, DialMode::Direct).await.err()?;
-    (failure.fault == LinkDialFault::ForeignCluster).then_some(failure)
+    let connection = match connect(state, &any, gateway, DialMode::Direct).await {
+        Ok(connection) => connection,
+        Err(failure) if failure.fault == LinkDialFault::ForeignCluster => {
+            return Some(Err(failure));
+        }
+        Err(_) => return None,
+    };
+    let SpiffeRole::Gateway(node) = peer_identity(&connection).ok()?.role() else { return None };
+    if state.replica.catalog().link_by_id(peer.cluster.id)?.gateways.contains_key(&node) {
+        return None;
+    }
+    tracing::debug!(%node, "a new gateway responds at these addresses");
+    Some(Ok((node, connection)))
 }
 
 /// Whether to directly dial a gateway that is connected through transit.

@@ -26,7 +26,7 @@ pub(crate) fn allow(mesh: &Mesh, accounts: &[&str]) {
 
 pub(crate) fn back_up(mesh: &Mesh, cluster: &Cluster, name: &str) -> PathBuf {
     let file = mesh.path(name);
-    mesh.ok(&["backup", "-o", file.to_str().unwrap(), "--context", "iad"]);
+    mesh.ok(&["backup", "-o", file.to_str().unwrap(), "--context", cluster.name()]);
     fs::copy(cluster.gateways[0].data_dir.join("seal.key"), mesh.path("seal.key")).unwrap();
     file
 }
@@ -130,4 +130,27 @@ fn a_replaced_gateway_is_refused_until_it_is_recovered() {
     survivor.restart();
     pay.wait_ready();
     assert_eq!(pay.process.log().matches(NEW_INCARNATION).count(), 2);
+}
+
+#[test]
+fn a_link_returns_after_both_clusters_are_restored() {
+    let mesh = Mesh::new("both-restored");
+    let (mut iad, mut phx) = mesh.pair(1);
+    let app = Service::echo();
+    let _pay = mesh.sidecar(&iad, "pay").serve(PAY, app.addr()).start();
+    mesh.ok(&["export", "payments.shop", "--context", "iad"]);
+    let web = mesh.sidecar(&phx, "web").listen(PAY).start();
+    wait_until(SOON, "a call crosses the link", || echoes(web.addr(PAY)));
+
+    let lost = [&mut iad, &mut phx].map(|cluster| {
+        let backup = back_up(&mesh, cluster, &format!("{}.backup", cluster.name()));
+        fs::rename(mesh.path("seal.key"), backup.with_extension("key")).unwrap();
+        let ip = cluster.gateways[0].ip;
+        destroy(cluster);
+        (cluster, ip, backup)
+    });
+    for (cluster, ip, backup) in lost {
+        cluster.restore_at(ip, &backup, &backup.with_extension("key"));
+    }
+    wait_until(2 * SOON, "a call crosses the link again", || echoes(web.addr(PAY)));
 }
