@@ -15,6 +15,7 @@ mod operator_access;
 mod server;
 mod svid_renewal;
 mod tcp_listeners;
+mod wait_file;
 
 pub use causeway_gateway_state::config::{self, GatewayConfig};
 pub use causeway_gateway_state::restore;

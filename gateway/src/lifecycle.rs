@@ -1,7 +1,7 @@
 //! Starting and stopping a gateway.
 
 use crate::error::GatewayError;
-use crate::{cluster_peers, membership, operator_access, server, svid_renewal};
+use crate::{cluster_peers, membership, operator_access, server, svid_renewal, wait_file};
 use causeway_catalog::{Command, InitCluster, NameGateway, UpdateGateway};
 use causeway_forwarder::{
     BoundForwarder, Forwarder, ForwarderCollector, ForwarderConfig, SourceLimits,
@@ -159,7 +159,7 @@ impl Gateway {
         let state = &self.state;
         let tasks = &state.tasks;
         Box::pin(defaults::apply_at_start(&state.replica)).await;
-        tasks.spawn_critical("control server", server::run(state.clone(), peers.clone()));
+        let wait_file = config.wait_file.as_deref().filter(|file| wait_file::is_present(file));
         tasks.spawn_critical(
             "gateways of the cluster",
             cluster_peers::run_dialer(state.clone(), peers.clone()),
@@ -174,7 +174,9 @@ impl Gateway {
             state.status.disk.clone().run(self.readiness.clone(), tasks.token()),
         );
         tasks.spawn_critical("registry failure", watch_registry(state.clone()));
-        links::start(state);
+        if wait_file.is_none() {
+            self.start_connections(peers);
+        }
         metrics.registry(|registry| {
             registry.register_collector(Box::new(links::LinkCollector(state.clone())));
             state.metrics.register(registry);
@@ -198,8 +200,23 @@ impl Gateway {
         if let Some(addr) = config.admin {
             operator_access::serve(state, peers, config, addr)?;
         }
+        if let Some(file) = wait_file {
+            let deleted = wait_file::wait_until_deleted(file, &self.readiness);
+            if tasks.token().run_until_cancelled(deleted).await.is_none() {
+                return Ok(self);
+            }
+            state.replica.reset_uptime();
+            self.start_connections(peers);
+        }
         self.become_ready(booting);
         Ok(self)
+    }
+
+    /// Accepts sidecars and gateways, and dials linked clusters.
+    fn start_connections(&self, peers: &ClusterPeers) {
+        let state = &self.state;
+        state.tasks.spawn_critical("control server", server::run(state.clone(), peers.clone()));
+        links::start(state);
     }
 
     /// Reports readiness once the tables exist and the first probes and presence sync have

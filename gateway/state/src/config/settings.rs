@@ -75,6 +75,9 @@ settings! {
         /// A file with the key that seals the CA key: 64 hexadecimal digits, the same on every
         /// gateway. A rotation adds a line [default: generated in the data directory].
         pub seal_key_file: Option<PathBuf> = path("FILE"),
+        /// If this file exists at startup, serve only the admin API until it is deleted; lets you
+        /// update a restored registry before sidecars use it.
+        pub wait_file: Option<PathBuf> = path("FILE"),
         /// The registry's election timeout, up to 1s; raise it on busy hosts [default: 300ms].
         pub(super) election_timeout: Option<ConfigDuration> = optional("DURATION"),
         /// The packet path.

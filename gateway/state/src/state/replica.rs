@@ -31,7 +31,7 @@ pub struct ClusterReplica {
     pub node: LocalNode,
     /// Its member of the Raft group.
     pub registry: Registry,
-    started: Instant,
+    started: Mutex<Instant>,
     /// Has a further reference for each proposal in progress.
     proposals: Arc<()>,
     /// Those of the latest trust revision. All sessions share them.
@@ -43,7 +43,7 @@ pub struct ClusterReplica {
 impl ClusterReplica {
     pub(super) fn new(node: LocalNode, registry: Registry) -> Self {
         Self {
-            started: Instant::now(),
+            started: Mutex::new(Instant::now()),
             proposals: Arc::default(),
             trusted: Mutex::default(),
             unsealed: Mutex::default(),
@@ -59,7 +59,12 @@ impl ClusterReplica {
 
     /// How long this process has been running.
     pub fn uptime(&self) -> Duration {
-        self.started.elapsed()
+        self.started.lock().elapsed()
+    }
+
+    /// Counts the uptime from now, because sidecars could not connect before.
+    pub fn reset_uptime(&self) {
+        *self.started.lock() = Instant::now();
     }
 
     /// Proposes a change to the registry, on behalf of `by`.

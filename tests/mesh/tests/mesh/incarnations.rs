@@ -154,3 +154,36 @@ fn a_link_returns_after_both_clusters_are_restored() {
     }
     wait_until(2 * SOON, "a call crosses the link again", || echoes(web.addr(PAY)));
 }
+
+#[test]
+fn sidecars_never_get_the_policies_that_were_replaced_while_a_gateway_waited() {
+    let mesh = Mesh::new("wait-file");
+    let mut iad = mesh.cluster("iad").start();
+    let app = Service::echo();
+    let _pay = mesh.sidecar(&iad, "pay").serve(PAY, app.addr()).start();
+    let [web, job] = ["web", "job"].map(|name| mesh.sidecar(&iad, name).listen(PAY).start());
+    wait_until(SOON, "the client is served", || echoes(job.addr(PAY)));
+    allow(&mesh, &["web"]);
+    wait_until(SOON, "the policy applies", || echoes(web.addr(PAY)) && !echoes(job.addr(PAY)));
+    let open = echoing(web.addr(PAY));
+
+    let file = mesh.path("wait");
+    fs::write(&file, "").unwrap();
+    let gateway = &mut iad.gateways[0];
+    gateway.process.terminate(SOON);
+    gateway.set_flag("--wait-file", file.to_str());
+    gateway.restart();
+    gateway.process.wait_log("delete the wait-file");
+    let workloads = || mesh.json(&["workloads", "--context", "iad"]).as_array().unwrap().len();
+    // These would open the service to one client, and end the connection of the other.
+    for _ in 0..20 {
+        allow(&mesh, &["job"]);
+        assert!(!echoes(job.addr(PAY)));
+    }
+    assert_eq!(workloads(), 0);
+    allow(&mesh, &["web"]);
+    fs::remove_file(&file).unwrap();
+    gateway.wait_ready();
+    wait_until(SOON, "the sidecars have connected", || workloads() == 3);
+    echo(&open).unwrap();
+}
