@@ -11,6 +11,8 @@ use crate::config::Installation;
 use crate::error_chain::with_causes;
 use crate::external_addresses::ExternalAddresses;
 use crate::install_scope::InstallScope;
+use crate::leader::LeaderLease;
+use crate::pending_restore::{self, WAIT_FILE};
 use crate::retry::RetrySchedule;
 use crate::secrets::{REGISTRY_BACKUP, SEAL_KEY, STATE_SECRET, SecretStore};
 use k8s_openapi::api::core::v1::{ContainerStatus, Node, Pod};
@@ -165,6 +167,10 @@ async fn attempt(
     if let GatewayStartMode::Join(token) = &start {
         write_private(&join_file, token.as_bytes())?;
     }
+    let wait_file = prepare.run_dir.join(WAIT_FILE);
+    if start == GatewayStartMode::Resume && pending_restore::is_pending(client, install).await? {
+        write_private(&wait_file, b"")?;
+    }
     let listen: Vec<String> = prepare
         .installation
         .pod_ips
@@ -194,6 +200,7 @@ async fn attempt(
     put("telemetry", SocketAddr::new(*telemetry, TELEMETRY_PORT).to_string().into());
     put("advertise", advertise.into());
     put("seal-key-file", seal_file.display().to_string().into());
+    put("wait-file", wait_file.display().to_string().into());
     if matches!(start, GatewayStartMode::Join(_)) {
         put("join-file", join_file.display().to_string().into());
     }
@@ -236,7 +243,10 @@ async fn start_mode(
                 Err(GatewayPrepareError::IncompleteBackup(install.object_name(&part)))
             }
             StoredBackup::Complete { bytes, .. } => {
+                pending_restore::begin(client, install).await?;
                 restore(prepare, &bytes, seal_file).await?;
+                // Its holder is gone, and the gateway waits for the next one.
+                LeaderLease::new(client, install).release_if(|_| true).await;
                 Ok(GatewayStartMode::Resume)
             }
         };

@@ -97,7 +97,18 @@ impl InstallScope {
         })
     }
 
-    /// Creates or updates this installation's ConfigMap `what`, which holds one `key`.
+    /// The value of `key` in this installation's ConfigMap `what`; empty if there is none.
+    pub(crate) async fn read_config_map(
+        &self,
+        client: &Client,
+        what: &str,
+        key: &str,
+    ) -> kube::Result<String> {
+        let map = self.api::<ConfigMap>(client).get_opt(&self.object_name(what)).await?;
+        Ok(map.and_then(|map| map.data?.remove(key)).unwrap_or_default())
+    }
+
+    /// Sets `key` in this installation's ConfigMap `what`, which it creates if necessary.
     pub(crate) async fn apply_config_map(
         &self,
         client: &Client,
@@ -112,7 +123,8 @@ impl InstallScope {
             data: Some([(key.to_owned(), value)].into()),
             ..ConfigMap::default()
         };
-        let params = PatchParams::apply(FIELD_MANAGER).force();
+        // With a shared manager, this would remove the other keys.
+        let params = PatchParams::apply(&format!("{FIELD_MANAGER}-{key}")).force();
         self.api::<ConfigMap>(client).patch(&name, &params, &Patch::Apply(map)).await.map(drop)
     }
 }

@@ -11,6 +11,8 @@ mod missed_injection;
 mod pin;
 mod registry_backup;
 
+pub(crate) use lease::LeaderLease;
+
 use crate::clusterset::ExportConflicts;
 use crate::error_chain::with_causes;
 use crate::ingress::IngressWriter;
@@ -21,7 +23,6 @@ use causeway_api::StatusResponse;
 use causeway_runtime::clock::ClockWatch;
 use causeway_runtime::{InSpan, log_span};
 use futures_util::future::OptionFuture;
-use lease::LeaderLease;
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -85,6 +86,8 @@ async fn wait_for_gateway_loss(leader: &LeaderContext) {
 
 async fn lead(leader: &LeaderContext, ingress: Option<&IngressWriter>) {
     let (conflicts, conflicting) = watch::channel(ExportConflicts::default());
+    let backups = registry_backup::BackupReconciler::default();
+    let backed_up = backups.backed_up.subscribe();
     tokio::join!(
         reconcile_every(
             leader,
@@ -92,12 +95,7 @@ async fn lead(leader: &LeaderContext, ingress: Option<&IngressWriter>) {
             "the service-account signing keys",
             attestor::AttestorReconciler::default()
         ),
-        reconcile_every(
-            leader,
-            Duration::from_secs(5),
-            "the registry backup",
-            registry_backup::BackupReconciler::default()
-        ),
+        reconcile_every(leader, Duration::from_secs(5), "the registry backup", backups),
         reconcile_every(
             leader,
             Duration::from_secs(60),
@@ -136,7 +134,8 @@ async fn lead(leader: &LeaderContext, ingress: Option<&IngressWriter>) {
         ),
         blocked_pods::run(leader),
         OptionFuture::from(ingress.map(|writer| writer.run(leader))),
-        resources::run(leader, conflicting).in_span(|| log_span!("reconcile", what = "objects")),
+        resources::run(leader, conflicting, backed_up)
+            .in_span(|| log_span!("reconcile", what = "objects")),
     );
 }
 

@@ -43,6 +43,7 @@ mod leader;
 mod list_tracker;
 mod node_agent;
 mod object_key;
+mod pending_restore;
 mod pods;
 mod process;
 mod quorum;

@@ -10,6 +10,7 @@ use crate::gateway_startup::{self, GatewayPrepareError, PrepareConfig, token_ref
 use crate::ingress::{self, IngressTemplate, IngressWriter};
 use crate::install_scope::InstallScope;
 use crate::inventory::ClusterInventory;
+use crate::pending_restore::{self, WAIT_FILE};
 use crate::reconcile::LeaderContext;
 use crate::webhook_certificate::CertificateManager;
 use crate::{assignments, clusterset, gateway_join, imports, leader, node_agent, quorum, server};
@@ -186,6 +187,9 @@ async fn start(
         let refresh = token_refresh::run(client.clone(), install.clone(), config.context, file);
         spawn_until_stopped(&tasks, "join token", refresh);
     }
+    let wait_file = seal_key_file.with_file_name(WAIT_FILE);
+    let release = pending_restore::release_gateway(client.clone(), install.clone(), wait_file);
+    spawn_until_stopped(&tasks, "restore", release);
     let sidecar = config.sidecar.clone();
     let stop = tasks.token();
     let (manager, tls) = loop {

@@ -33,6 +33,7 @@ use crate::install_scope::InstallScope;
 use crate::kinds::{EXPORT, SERVICE, SERVICE_EXPORT, SOURCES, SourceForm, SourceKind};
 use crate::list_tracker::{CacheChange, ListTracker};
 use crate::object_key::ObjectKey;
+use crate::pending_restore;
 use crate::pods::DeclaredSnapshot;
 use crate::reconcile::{LeaderContext, ReconcileError};
 use causeway_model::{Backoff, ReasonCode};
@@ -49,7 +50,7 @@ use kube::core::DynamicObject;
 use kube::runtime::watcher::Event;
 use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Api, Client, Resource, ResourceExt};
-use ownership::{DocumentOrigins, OwnershipRecord};
+use ownership::OwnershipRecord;
 use proxy_admission::ProxyAdmission;
 use references::ResolvedRoute;
 use serde_json::{Map, Value, json};
@@ -141,6 +142,10 @@ struct ResourceReconciler {
     lists: BTreeMap<usize, ListTracker>,
     /// The kinds whose initial list is complete.
     complete: BTreeSet<usize>,
+    /// The kinds that the API server does not have.
+    missing: BTreeSet<usize>,
+    /// Whether a gateway that waited for the objects was told that they are applied.
+    has_finished_restore: bool,
     /// Whether objects were added, changed or deleted.
     is_changed: bool,
     /// The services that objects export.
@@ -154,7 +159,11 @@ struct ResourceReconciler {
 }
 
 /// Watches and syncs the objects until the future is dropped.
-pub(crate) async fn run(leader: &LeaderContext, mut conflicting: watch::Receiver<ExportConflicts>) {
+pub(crate) async fn run(
+    leader: &LeaderContext,
+    mut conflicting: watch::Receiver<ExportConflicts>,
+    backed_up: watch::Receiver<Option<Instant>>,
+) {
     let followed =
         SOURCES.iter().enumerate().filter(|(_, source)| source.form != SourceForm::Service);
     let watched = followed.map(|(index, source)| {
@@ -163,7 +172,7 @@ pub(crate) async fn run(leader: &LeaderContext, mut conflicting: watch::Receiver
         events.map(move |event| (index, event)).boxed()
     });
     let mut events = select_all(watched);
-    let mut resources = ResourceReconciler::new(leader);
+    let mut resources = ResourceReconciler::new(leader, backed_up);
     let mut grants = resources.grants.watch(leader.client.clone());
     let mut services = leader.services.clone();
     services.mark_changed();
@@ -178,11 +187,7 @@ pub(crate) async fn run(leader: &LeaderContext, mut conflicting: watch::Receiver
                         next = next.min(Instant::now() + DEBOUNCE);
                     }
                 }
-                // Usually the CRD is not installed.
-                Err(error) => tracing::debug!(
-                    %error, kind = SOURCES[index].kind,
-                    "cannot watch objects"
-                ),
+                Err(error) => resources.handle_watch_error(index, &error),
             },
             Ok(()) = services.changed() => {
                 resources.set_services(services.borrow_and_update().clone());
@@ -224,16 +229,18 @@ pub(crate) async fn run(leader: &LeaderContext, mut conflicting: watch::Receiver
 }
 
 impl ResourceReconciler {
-    fn new(leader: &LeaderContext) -> Self {
+    fn new(leader: &LeaderContext, backed_up: watch::Receiver<Option<Instant>>) -> Self {
         let LeaderContext { client, install, admin, events, .. } = leader.clone();
         Self {
             events,
             objects: BTreeMap::new(),
             lists: BTreeMap::new(),
             complete: BTreeSet::new(),
+            missing: BTreeSet::new(),
+            has_finished_restore: false,
             is_changed: false,
             exported: BTreeSet::new(),
-            record: OwnershipRecord::new(client.clone(), install.clone()),
+            record: OwnershipRecord::new(client.clone(), install.clone(), backed_up),
             proxies: ProxyAdmission::new(leader),
             services: None,
             grants: ReferenceGrants::new(leader.reference_grants),
@@ -293,16 +300,42 @@ impl ResourceReconciler {
         self.is_changed = true;
     }
 
+    fn handle_watch_error(&mut self, source: usize, error: &watcher::Error) {
+        tracing::debug!(%error, kind = SOURCES[source].kind, "cannot watch objects");
+        if let watcher::Error::InitialListFailed(kube::Error::Api(status)) = error
+            && matches!(status.code, 403 | 404)
+        {
+            self.is_changed |= self.missing.insert(source);
+        }
+    }
+
+    /// Lets a restored gateway start once all objects are applied. Routes that cannot be listed
+    /// only delay that.
+    async fn finish_restore(&mut self) -> kube::Result<()> {
+        let is_applied = |(index, source): (usize, &SourceKind)| {
+            (source.is_route() && self.started.elapsed() > LIST_TIMEOUT)
+                || self.complete.contains(&index)
+                || self.missing.contains(&index)
+        };
+        if !self.has_finished_restore && SOURCES.iter().enumerate().all(is_applied) {
+            pending_restore::finish(&self.client, &self.install).await?;
+            self.has_finished_restore = true;
+        }
+        Ok(())
+    }
+
     /// Applies pending changes to the registry.
     async fn reconcile(&mut self) -> Result<(), ReconcileError> {
         if self.is_changed {
             self.resolve_routes();
         }
+        self.record.prune().await?;
         let now = Instant::now();
         if self.is_changed || self.objects.values().any(|stored| stored.due <= now) {
             self.apply_objects().await?;
             self.is_changed = false;
         }
+        self.finish_restore().await?;
         self.admit_proxies().await
     }
 
@@ -379,8 +412,9 @@ impl ResourceReconciler {
             }
             failed = updated.err().or(failed);
         }
-        self.remove(gone).await?;
-        failed.map_or(Ok(()), Err)
+        let refusal = self.remove(gone).await?;
+        self.finish_restore().await?;
+        refusal.or(failed).map_or(Ok(()), Err)
     }
 
     /// Records ownership before documents are applied, because unrecorded ones are never deleted.
@@ -389,19 +423,16 @@ impl ResourceReconciler {
         &mut self,
         claims: &BTreeMap<DocumentId, KubeObjectId>,
     ) -> Result<Vec<DocumentId>, ReconcileError> {
-        let mut origins = self.record.read().await?;
+        let claimed =
+            claims.iter().map(|(id, object)| (id.clone(), SOURCES[object.0].plural.to_owned()));
+        let origins = self.record.add(claimed.collect()).await?;
         let is_gone = |(id, origin): &(&DocumentId, &String)| {
             let source = SOURCES.iter().position(|source| source.plural == origin.as_str());
             !claims.contains_key(*id)
                 && source.is_none_or(|source| self.complete.contains(&source))
                 && !self.is_known_service(id)
         };
-        let gone = origins.iter().filter(is_gone).map(|(id, _)| id.clone()).collect();
-        origins.extend(
-            claims.iter().map(|(id, object)| (id.clone(), SOURCES[object.0].plural.to_owned())),
-        );
-        self.record.write(origins).await?;
-        Ok(gone)
+        Ok(origins.iter().filter(is_gone).map(|(id, _)| id.clone()).collect())
     }
 
     async fn apply(
@@ -503,12 +534,11 @@ impl ResourceReconciler {
         }
     }
 
-    /// Deletes documents whose objects are gone.
-    async fn remove(&mut self, gone: Vec<DocumentId>) -> Result<(), ReconcileError> {
-        if gone.is_empty() {
-            return Ok(());
-        }
-        let mut kept = BTreeSet::new();
+    /// Deletes documents whose objects are gone. Returns why one must stay for now, if any.
+    async fn remove(
+        &mut self,
+        gone: Vec<DocumentId>,
+    ) -> Result<Option<ReconcileError>, ReconcileError> {
         let mut refusal = None;
         for id @ DocumentId { kind, name } in &gone {
             match self
@@ -529,22 +559,20 @@ impl ResourceReconciler {
                 Err(GatewayAdminError::Refused { reason, .. })
                     if reason == ReasonCode::ServiceExported =>
                 {
-                    kept.insert(id);
+                    continue;
                 }
                 // A link that the federation made outlives an object that configured it.
                 Err(error) if error.reason() == ReasonCode::LinkFederated => {}
                 // This is retried until there is another admitter, and must not block the rest.
                 Err(error) if error.reason() == ReasonCode::LastAdmitter => {
-                    kept.insert(id);
-                    refusal = Some(error);
+                    refusal = Some(error.into());
+                    continue;
                 }
                 Err(error) => return Err(error.into()),
             }
+            self.record.mark_deleted(id.clone());
         }
-        let mut left: DocumentOrigins = self.record.read().await?;
-        left.retain(|id, _| !gone.contains(id) || kept.contains(id));
-        self.record.write(left).await?;
-        refusal.map_or(Ok(()), |error| Err(error.into()))
+        Ok(refusal)
     }
 }
 

@@ -68,13 +68,18 @@ impl LeaderLease {
 
     /// Releases the Lease, so that another controller need not wait for it to expire.
     pub(crate) async fn release(&self) {
+        self.release_if(|holder| holder == self.install.pod).await;
+    }
+
+    /// Releases the Lease if the pod that holds it `has_stopped`.
+    pub(crate) async fn release_if(&self, has_stopped: impl FnOnce(&str) -> bool) {
         let name = self.install.object_name("controller");
         let lease = self.api.get_opt(&name).await.inspect_err(|error| {
             tracing::debug!(%error, "cannot release the Lease");
         });
         let Ok(Some(mut lease)) = lease else { return };
         let spec = lease.spec.get_or_insert_default();
-        if spec.holder_identity.as_ref() == Some(&self.install.pod) {
+        if spec.holder_identity.as_deref().is_some_and(has_stopped) {
             spec.holder_identity = None;
             // On failure the Lease expires by itself.
             if let Err(error) = self.api.replace(&name, &PostParams::default(), &lease).await {

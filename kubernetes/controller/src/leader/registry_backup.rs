@@ -6,6 +6,8 @@ use crate::reconcile::{LeaderContext, Reconcile, ReconcileError};
 use crate::secrets::{SEAL_KEY, STATE_SECRET, SecretStore};
 use causeway_api::StatusResponse;
 use http::Method;
+use tokio::sync::watch;
+use tokio::time::Instant;
 
 #[derive(Default)]
 pub(crate) struct BackupReconciler {
@@ -18,23 +20,35 @@ pub(crate) struct BackupReconciler {
     /// The versions of the Secrets that are known to hold `backup` and `seal_key`.
     verified: Vec<(String, Option<String>)>,
     seal_key: Vec<u8>,
+    /// When `backup` was last known to be current.
+    current_at: Option<Instant>,
+    /// Changes before this time are in the Secrets, or are too large to ever be there.
+    pub(super) backed_up: watch::Sender<Option<Instant>>,
 }
 
 impl Reconcile for BackupReconciler {
     async fn reconcile(&mut self, leader: &LeaderContext) -> Result<(), ReconcileError> {
+        let began = Instant::now();
         let revision = leader.admin.get::<StatusResponse>("/v1/status").await?.registry.revision;
         if self.pause > 0 {
             self.pause -= 1;
         } else if self.revision != Some(revision) {
             let backup = leader.admin.send(Method::GET, "/v1/backup", Vec::new()).await?;
-            let revision = Some(revision);
-            let pause = backup.len() / PART_BYTES;
-            *self = Self { revision, backup: backup.into(), pause, ..Self::default() };
+            self.revision = Some(revision);
+            self.pause = backup.len() / PART_BYTES;
+            self.backup = backup.into();
+            self.verified.clear();
+        }
+        if self.revision == Some(revision) {
+            self.current_at = Some(began);
         }
         let path = &leader.seal_key_file;
         let seal_key = std::fs::read(path)
             .map_err(|source| ReconcileError::SealKey { path: path.clone(), source })?;
         self.store(&SecretStore::new(&leader.client, &leader.install), &seal_key).await?;
+        if !self.verified.is_empty() || self.backup.len() > MAX_BACKUP_BYTES {
+            self.backed_up.send_replace(self.current_at);
+        }
         match self.backup.len() {
             0..=MAX_BACKUP_BYTES => Ok(()),
             size => Err(ReconcileError::BackupTooLarge { size, limit: MAX_BACKUP_BYTES }),
@@ -64,8 +78,11 @@ impl BackupReconciler {
         {
             self.verified = versions;
             self.seal_key = seal_key.to_vec();
-        } else if backup_secrets::write(secrets, state, seal_key, &self.backup).await? && is_lost {
-            tracing::warn!("the Secret with the seal key was deleted or changed: restored it");
+        } else if backup_secrets::write(secrets, state, seal_key, &self.backup).await? {
+            self.backed_up.send_replace(self.current_at);
+            if is_lost {
+                tracing::warn!("the Secret with the seal key was deleted or changed: restored it");
+            }
         }
         Ok(())
     }

@@ -3,9 +3,10 @@
 
 use super::translate::DocumentId;
 use crate::install_scope::InstallScope;
-use k8s_openapi::api::core::v1::ConfigMap;
 use kube::Client;
 use std::collections::BTreeMap;
+use tokio::sync::watch;
+use tokio::time::Instant;
 
 /// The ConfigMap and its key. Each line has the source kind of a document, then its kind and name.
 const RECORD: &str = "documents";
@@ -17,29 +18,61 @@ pub(super) type DocumentOrigins = BTreeMap<DocumentId, String>;
 pub(super) struct OwnershipRecord {
     client: Client,
     install: InstallScope,
+    /// What the ConfigMap has.
     cached: Option<DocumentOrigins>,
+    /// When documents were deleted. They stay in the ConfigMap while the registry's backup has
+    /// them, so that they are deleted again after a restore.
+    deleted: BTreeMap<DocumentId, Instant>,
+    backed_up: watch::Receiver<Option<Instant>>,
 }
 
 impl OwnershipRecord {
-    pub(super) fn new(client: Client, install: InstallScope) -> Self {
-        Self { client, install, cached: None }
+    pub(super) fn new(
+        client: Client,
+        install: InstallScope,
+        backed_up: watch::Receiver<Option<Instant>>,
+    ) -> Self {
+        Self { client, install, cached: None, deleted: BTreeMap::new(), backed_up }
     }
 
-    pub(super) async fn read(&mut self) -> kube::Result<DocumentOrigins> {
+    /// Adds `claimed`, and returns all documents that have not been deleted.
+    pub(super) async fn add(&mut self, claimed: DocumentOrigins) -> kube::Result<DocumentOrigins> {
+        self.deleted.retain(|id, _| !claimed.contains_key(id));
+        let mut origins = self.read().await?;
+        origins.extend(claimed);
+        self.write(origins.clone()).await?;
+        origins.retain(|id, _| !self.deleted.contains_key(id));
+        Ok(origins)
+    }
+
+    pub(super) fn mark_deleted(&mut self, id: DocumentId) {
+        self.deleted.insert(id, Instant::now());
+    }
+
+    /// Forgets the deleted documents that no restore can bring back.
+    pub(super) async fn prune(&mut self) -> kube::Result<()> {
+        let backed_up = *self.backed_up.borrow();
+        let is_final = |at: &Instant| Some(*at) < backed_up;
+        if !self.deleted.values().any(is_final) {
+            return Ok(());
+        }
+        let mut origins = self.read().await?;
+        origins.retain(|id, _| !self.deleted.get(id).is_some_and(is_final));
+        self.write(origins).await?;
+        self.deleted.retain(|_, at| !is_final(at));
+        Ok(())
+    }
+
+    async fn read(&mut self) -> kube::Result<DocumentOrigins> {
         if let Some(cached) = &self.cached {
             return Ok(cached.clone());
         }
-        let record = self
-            .install
-            .api::<ConfigMap>(&self.client)
-            .get_opt(&self.install.object_name(RECORD))
-            .await?;
-        let text = record.and_then(|record| record.data?.remove(KEY)).unwrap_or_default();
+        let text = self.install.read_config_map(&self.client, RECORD, KEY).await?;
         Ok(self.cached.insert(parse(&text)).clone())
     }
 
     /// Writes the record if it has changed.
-    pub(super) async fn write(&mut self, origins: DocumentOrigins) -> kube::Result<()> {
+    async fn write(&mut self, origins: DocumentOrigins) -> kube::Result<()> {
         if self.cached.as_ref() == Some(&origins) {
             return Ok(());
         }
