@@ -3,15 +3,15 @@
 //! Every value is a [`Versioned`], which applies the only acceptance rule,
 //! [`Version::may_replace`]. [`Incarnations`] decides which incarnation is the current one.
 
-mod gateway_policies;
 mod incarnations;
 mod platform_value;
+mod received_policies;
 mod service_table;
 mod versioned;
 
-pub(crate) use gateway_policies::{GatewayPolicies, OutdatedAccess};
 pub(crate) use incarnations::{GatewayOrigin, IncarnationError, Incarnations, Succession};
 pub(crate) use platform_value::{PLATFORM_GRACE, PlatformValue};
+pub(crate) use received_policies::{MissedChange, ReceivedPolicies};
 pub(crate) use service_table::ServiceTable;
 pub(crate) use versioned::{Accepted, Decision, Delivery, Versioned};
 
@@ -44,7 +44,7 @@ pub(crate) struct ConfigStore {
     pub(crate) egress: Versioned<Option<Arc<EgressPolicies>>>,
     pub(crate) access: ServiceTable<Arc<ServiceAccess>>,
     /// From the connected gateways.
-    pub(crate) outdated: Vec<OutdatedAccess>,
+    pub(crate) outdated: Vec<MissedChange>,
     pub(crate) backend_access: ServiceTable<Arc<ServiceAccess>>,
     pub(crate) exports: ServiceTable<BTreeSet<TrustDomain>>,
     pub(crate) routes: ServiceTable<Arc<Vec<CachedRoute>>>,

@@ -13,8 +13,8 @@ use super::identity::Identity;
 use super::storage::Storage;
 use crate::routes::{CachedRoute, RouteUpdateError};
 use crate::store::{
-    Accepted, ConfigStore, Decision, Delivery, GatewayOrigin, GatewayPolicies, IncarnationError,
-    PLATFORM_GRACE, PlatformValue, Source, Succession, revision_of_keys,
+    Accepted, ConfigStore, Decision, Delivery, GatewayOrigin, IncarnationError, PLATFORM_GRACE,
+    PlatformValue, ReceivedPolicies, Source, Succession, revision_of_keys,
 };
 use crate::sync::send_if_changed;
 use crate::trust_bundles::PendingBundles;
@@ -257,7 +257,7 @@ impl Configuration {
         &self,
         source: Source,
         revision: Revision,
-        received: &GatewayPolicies,
+        received: &ReceivedPolicies,
         pending: &[ServiceName],
     ) {
         let is_used =
@@ -274,7 +274,7 @@ impl Configuration {
         if source.incarnation == delivery.current {
             store.access.keep_active(is_used);
             store.outdated.retain(|outdated| outdated.gateway != source.gateway);
-            store.outdated.extend(received.outdated_access(source.gateway));
+            store.outdated.extend(received.missed_changes(source.gateway));
             deactivate_outdated(&mut store);
         }
         if self.published.send_access(&store) {

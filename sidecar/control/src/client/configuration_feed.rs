@@ -3,7 +3,7 @@
 use super::configuration::InvalidMessage;
 use super::shared_state::ClientState;
 use crate::routes::{CachedRoute, RouteUpdateError, parse_routes};
-use crate::store::{GatewayOrigin, GatewayPolicies, IncarnationError, Source};
+use crate::store::{GatewayOrigin, IncarnationError, ReceivedPolicies, Source};
 use crate::trust_bundles::PendingBundles;
 use causeway_model::ingress::{self, IngressEntries, MAX_TOTAL_BYTES};
 use causeway_model::{Defaults, Revision, ServiceName};
@@ -28,7 +28,7 @@ pub(super) struct ConfigurationFeed {
     /// Exports received before the registration was accepted.
     early_exports: Option<ExportedTo>,
     bundles: PendingBundles,
-    policies: GatewayPolicies,
+    policies: ReceivedPolicies,
     routes: BTreeMap<ServiceName, Arc<Vec<CachedRoute>>>,
     ingress: Arc<IngressEntries>,
 }
@@ -51,7 +51,7 @@ impl ConfigurationFeed {
             has_assigned: false,
             early_exports: None,
             bundles: PendingBundles::default(),
-            policies: GatewayPolicies::default(),
+            policies: ReceivedPolicies::default(),
             routes: BTreeMap::new(),
             ingress: Arc::default(),
         })

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 /// What one gateway has sent last.
 #[derive(Debug, Default)]
-pub(crate) struct GatewayPolicies {
+pub(crate) struct ReceivedPolicies {
     pub(crate) access: BTreeMap<ServiceName, Arc<ServiceAccess>>,
     /// `None` until `access` is complete.
     pub(crate) access_revision: Option<Revision>,
@@ -18,7 +18,7 @@ pub(crate) struct GatewayPolicies {
     pub(crate) trust_revision: Option<Revision>,
 }
 
-impl GatewayPolicies {
+impl ReceivedPolicies {
     /// What `store` has that is different and newer, if anything.
     pub(crate) fn newer_in(&self, store: &ConfigStore) -> Option<NewerRevisions> {
         let current = store.incarnations.current();
@@ -54,23 +54,23 @@ impl GatewayPolicies {
     }
 
     /// The policies that the gateway has sent, although it knows them to be outdated.
-    pub(crate) fn outdated_access(&self, gateway: NodeId) -> impl Iterator<Item = OutdatedAccess> {
+    pub(crate) fn missed_changes(&self, gateway: NodeId) -> impl Iterator<Item = MissedChange> {
         self.outdated.iter().filter_map(move |(service, changed)| {
             let access = Arc::clone(self.access.get(service)?);
-            Some(OutdatedAccess { gateway, access, changed: *changed })
+            Some(MissedChange { gateway, access, changed: *changed })
         })
     }
 }
 
 /// Access policies that are different at the revision `changed`, according to `gateway`.
 #[derive(Debug)]
-pub(crate) struct OutdatedAccess {
+pub(crate) struct MissedChange {
     pub(crate) gateway: NodeId,
     pub(crate) access: Arc<ServiceAccess>,
     changed: Revision,
 }
 
-impl OutdatedAccess {
+impl MissedChange {
     /// Whether `store` uses these policies, and has not seen them at a later revision.
     pub(crate) fn is_used_by(&self, store: &ConfigStore) -> bool {
         store.access.get(&self.access.service).is_some_and(|held| {
