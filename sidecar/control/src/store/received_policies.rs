@@ -1,7 +1,9 @@
 //! Compares the policies and trust bundles that one gateway has sent with those in the store.
 
 use super::ConfigStore;
-use causeway_model::{AccessMode, AccessPolicy, NodeId, Revision, ServiceName};
+use causeway_model::{
+    AccessAction, AccessMode, AccessPolicy, AccessRule, NodeId, Revision, ServiceName,
+};
 use causeway_wire::control::{EgressPolicies, NewerRevisions, ServiceAccess};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,8 +32,7 @@ impl ReceivedPolicies {
                 && sent != held.value()
             {
                 newer.policies = newer.policies.max(revision);
-                let is_protected = enforced(held.value()).next().is_some();
-                if is_protected && !enforces_the_same(sent, held.value()) {
+                if may_deny_more(held.value(), sent) {
                     newer.services.push(service.clone());
                 }
             }
@@ -88,4 +89,88 @@ fn enforced(access: &ServiceAccess) -> impl Iterator<Item = &AccessPolicy> {
 fn enforces_the_same(one: &ServiceAccess, other: &ServiceAccess) -> bool {
     let has_selectors = enforced(one).any(|policy| policy.cluster_selectors().next().is_some());
     enforced(one).eq(enforced(other)) && (!has_selectors || one.selections == other.selections)
+}
+
+/// Whether `new` may deny a call that `old` allows. If it only has further allow rules or callers,
+/// or fewer deny rules, it does not.
+fn may_deny_more(new: &ServiceAccess, old: &ServiceAccess) -> bool {
+    if enforced(new).next().is_none() || enforces_the_same(new, old) {
+        return false;
+    }
+    // Tokens, authorization servers and selections change what the rules see.
+    let has_inputs =
+        |policy: &&AccessPolicy| !policy.issuers().is_empty() || policy.external_check().is_some();
+    let inputs = |access| {
+        let policies = enforced(access).filter(has_inputs);
+        policies.map(|policy| (policy.issuers(), policy.external_check()))
+    };
+    let is_closed = |access| enforced(access).any(AccessPolicy::denies_by_default);
+    inputs(new).ne(inputs(old))
+        || new.selections != old.selections
+        || is_closed(new) != is_closed(old)
+        || !has_rules_of(new, old, AccessAction::Allow)
+        || !has_rules_of(old, new, AccessAction::Deny)
+}
+
+/// Whether each rule of `part` with `action` is in the same policy of `whole`.
+fn has_rules_of(whole: &ServiceAccess, part: &ServiceAccess, action: AccessAction) -> bool {
+    let mut policies =
+        part.policies.iter().filter(|(_, policy)| policy.mode() == AccessMode::Enforce);
+    policies.all(|(name, policy)| {
+        let same = whole.policies.iter().find(|(other_name, other)| {
+            other_name == name
+                && other.mode() == policy.mode()
+                && other.issuers() == policy.issuers()
+        });
+        let wider = same.map(|(_, other)| other.rules()).unwrap_or_default();
+        let mut rules = policy.rules().iter().filter(|rule| rule.action == action);
+        rules.all(|rule| wider.iter().any(|wide| includes(wide, rule)))
+    })
+}
+
+/// Whether `wide` is `rule`, possibly with further callers and operations.
+fn includes(wide: &AccessRule, rule: &AccessRule) -> bool {
+    wide.action == rule.action
+        && wide.when == rule.when
+        && lists_all(wide.from.as_deref(), rule.from.as_deref())
+        && lists_all(wide.to.as_deref(), rule.to.as_deref())
+}
+
+fn lists_all<T: PartialEq>(whole: Option<&[T]>, part: Option<&[T]>) -> bool {
+    match (whole, part) {
+        (Some(whole), Some(part)) => part.iter().all(|entry| whole.contains(entry)),
+        _ => whole == part,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    fn access(allowed: &[&str], denied: &[&str]) -> ServiceAccess {
+        let lists = [("allow", allowed), ("deny", denied)];
+        let rules = lists.iter().filter(|(_, names)| !names.is_empty()).map(|(action, names)| {
+            let from: Vec<_> = names.iter().map(|name| json!({ "namespace": name })).collect();
+            json!({ "action": action, "from": from })
+        });
+        let policy = json!({ "service": "pay.shop", "rules": rules.collect::<Vec<_>>() });
+        let policy = serde_json::from_str(&policy.to_string()).unwrap();
+        ServiceAccess {
+            service: "pay.shop".parse().unwrap(),
+            policies: vec![("callers.shop".parse().unwrap(), policy)],
+            clusters: Vec::new(),
+            selections: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn a_change_that_only_allows_more_is_told_from_its_reverse() {
+        let old = access(&["a"], &["x", "y"]);
+        for new in [access(&["b", "a"], &["x", "y"]), access(&["a"], &["y"]), access(&["a"], &[])] {
+            assert!(!may_deny_more(&new, &old), "{new:?}");
+            assert!(may_deny_more(&old, &new), "{new:?}");
+        }
+        assert!(may_deny_more(&access(&["b"], &["x", "y"]), &old));
+    }
 }
