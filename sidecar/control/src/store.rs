@@ -68,9 +68,13 @@ impl ConfigStore {
         self.trust.revision_in(self.incarnations.current()).unwrap_or_default()
     }
 
-    /// Lets any version replace the policies and trust bundles that have `version`.
+    /// Lets any version replace the registry's values that have `version`.
     pub(crate) fn forget(&mut self, version: Version) {
         self.access.forget(version);
+        self.backend_access.forget(version);
+        self.exports.forget(version);
+        self.routes.forget(version);
+        self.defaults.forget(version);
         self.egress.forget(version);
         self.trust.forget(version);
     }

@@ -73,6 +73,10 @@ impl SentConfiguration {
         self.trust = SentTrust::default();
     }
 
+    pub(super) fn forget_exports(&mut self) {
+        self.exported = None;
+    }
+
     pub(super) fn forget_access_revision(&mut self) {
         self.access.at = None;
     }
@@ -212,6 +216,15 @@ impl SidecarSession<'_> {
             return Ok(());
         }
         self.out.send(RoutesKnown { revision: catalog.revision(), services }).await
+    }
+
+    /// Sends all routes again, because the sidecar may have ignored them.
+    pub(super) async fn resend_routes(&mut self) -> Result<(), SidecarSessionError> {
+        let catalog = self.state.replica.catalog();
+        for name in std::mem::take(&mut self.sent.routes).into_keys() {
+            self.send_routes(&catalog, &name).await?;
+        }
+        Ok(())
     }
 
     /// Sends the export targets of the served services if they may have changed.

@@ -22,8 +22,9 @@ pub(super) struct SentEdges {
 }
 
 impl SentEdges {
-    pub(super) fn forget_egress_revision(&mut self) {
+    pub(super) fn forget_revisions(&mut self) {
         self.egress = None;
+        self.backends_at = None;
     }
 }
 

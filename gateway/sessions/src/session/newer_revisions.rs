@@ -1,7 +1,7 @@
 //! Handles a sidecar that has newer revisions than this gateway has sent.
 //!
 //! Either the replica lags, or the revisions are not from this registry: earlier releases kept them
-//! when a cluster was rebuilt. Only the leader can tell.
+//! when a cluster was rebuilt, and restoring its disks loses them. Only the leader can tell.
 
 use super::SidecarSession;
 use crate::stream::SidecarSessionError;
@@ -39,8 +39,11 @@ impl SidecarSession<'_> {
             self.send_unknown_revision(policies).await?;
         }
         self.sent.forget_access_revision();
-        self.sent_edges.forget_egress_revision();
-        self.send_access_policies().await
+        self.sent_edges.forget_revisions();
+        self.sent.forget_exports();
+        self.send_access_policies().await?;
+        self.send_exports().await?;
+        self.resend_routes().await
     }
 
     async fn send_unknown_revision(

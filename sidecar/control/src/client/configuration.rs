@@ -282,9 +282,13 @@ impl Configuration {
         }
     }
 
-    /// Gives up a revision that the registry has never had.
+    /// Gives up a revision that the registry does not have, as its leader has confirmed.
     pub(super) fn forget_revision(&self, source: Source, revision: Revision) {
-        tracing::info!(%revision, "replacing configuration saved before a cluster rebuild");
+        tracing::warn!(
+            %revision,
+            "replacing configuration that the registry does not have: it was rebuilt, or its disks \
+             were restored"
+        );
         let mut store = self.store.lock();
         let version = store.delivery(source, revision).version;
         store.forget(version);

@@ -92,6 +92,7 @@ impl ConfigurationFeed {
     ) -> Result<(), InvalidMessage> {
         let ClientState { config, workload, addresses, .. } = &*self.shared;
         let source = self.source;
+        config.read(|store| self.policies.compare(&message, store));
         match message {
             ToSidecar::Registered(_) => self.on_registered()?,
             ToSidecar::Gateways(received) => config.update_gateways(source, received.gateways)?,
@@ -117,7 +118,8 @@ impl ConfigurationFeed {
                 self.policies.outdated = received.services.into_iter().collect();
             }
             ToSidecar::UnknownRevision(received) => {
-                config.forget_revision(source, received.revision)
+                self.policies.ignored_for = Revision::default();
+                config.forget_revision(source, received.revision);
             }
             ToSidecar::BackendAccess(received) => config.update_backend_access(source, received)?,
             // the gateway does not know the served services yet

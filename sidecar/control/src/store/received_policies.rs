@@ -4,7 +4,7 @@ use super::ConfigStore;
 use causeway_model::{
     AccessAction, AccessMode, AccessPolicy, AccessRule, NodeId, Revision, ServiceName,
 };
-use causeway_wire::control::{EgressPolicies, NewerRevisions, ServiceAccess};
+use causeway_wire::control::{EgressPolicies, NewerRevisions, ServiceAccess, ToSidecar};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -18,9 +18,33 @@ pub(crate) struct ReceivedPolicies {
     pub(crate) outdated: BTreeMap<ServiceName, Revision>,
     pub(crate) egress: Option<EgressPolicies>,
     pub(crate) trust_revision: Option<Revision>,
+    /// The latest revision for which the store has ignored its exports, routes or backend policies.
+    pub(crate) ignored_for: Revision,
 }
 
 impl ReceivedPolicies {
+    /// Notes whether `store` has something newer than the gateway's `message`.
+    pub(crate) fn compare(&mut self, message: &ToSidecar, store: &ConfigStore) {
+        let current = store.incarnations.current();
+        let (sent, held) = match message {
+            ToSidecar::ExportedTo(sent) => {
+                let held =
+                    sent.services.iter().map(|(name, _)| store.exports.revision(name, current));
+                (sent.revision, held.max().unwrap_or_default())
+            }
+            ToSidecar::ServiceRoutes(sent) => {
+                (sent.revision, store.routes.revision(&sent.service, current))
+            }
+            ToSidecar::BackendAccess(sent) => {
+                (sent.revision, store.backend_access.revision(&sent.access.service, current))
+            }
+            _ => return,
+        };
+        if sent < held {
+            self.ignored_for = self.ignored_for.max(held);
+        }
+    }
+
     /// What `store` has that is different and newer, if anything.
     pub(crate) fn newer_in(&self, store: &ConfigStore) -> Option<NewerRevisions> {
         let current = store.incarnations.current();
@@ -43,6 +67,9 @@ impl ReceivedPolicies {
             && store.egress.value().as_ref().is_some_and(|held| held.policies != sent.policies)
         {
             newer.policies = newer.policies.max(revision);
+        }
+        if self.access_revision.is_some_and(|sent| sent < self.ignored_for) {
+            newer.policies = newer.policies.max(self.ignored_for);
         }
         if self.trust_revision.is_some_and(|sent| sent < store.trust_revision()) {
             newer.trust = store.trust_revision();

@@ -1,7 +1,7 @@
 //! One versioned value per service.
 
 use super::versioned::{Accepted, Decision, Delivery, Versioned};
-use causeway_model::{Incarnation, ServiceName, Version};
+use causeway_model::{Incarnation, Revision, ServiceName, Version};
 use causeway_wire::control::{MAX_SERVED, MAX_SUBSCRIPTIONS};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,6 +31,11 @@ impl<T: Clone + PartialEq> ServiceTable<T> {
     /// The value of `service`, if it is active.
     pub(crate) fn get(&self, service: &ServiceName) -> Option<&Versioned<T>> {
         self.values.get(self.active.get(service)?)
+    }
+
+    /// The revision that `service` has in `incarnation`, or 0.
+    pub(crate) fn revision(&self, service: &ServiceName, incarnation: Incarnation) -> Revision {
+        self.values.get(service).and_then(|held| held.revision_in(incarnation)).unwrap_or_default()
     }
 
     /// The active values.

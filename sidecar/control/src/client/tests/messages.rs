@@ -141,8 +141,13 @@ async fn a_flood_of_services_is_bounded_and_evicts_none_in_use() {
 
 #[tokio::test]
 async fn only_a_revision_that_the_registry_never_had_is_given_up() {
-    for kind in [Kind::Access, Kind::Egress, Kind::Trust] {
+    for kind in
+        [Kind::Access, Kind::Egress, Kind::Trust, Kind::Exports, Kind::Routes, Kind::BackendAccess]
+    {
         let (client, [mut earlier, mut feed]) = connected(INCARNATIONS);
+        send(&mut earlier, Registered { request: 1 });
+        send(&mut feed, Registered { request: 1 });
+        set(&mut feed, Kind::Access, 10, 3);
         set(&mut earlier, kind, 90, 7);
         for (unknown, expected) in [(89, 7), (90, 3)] {
             set(&mut feed, kind, 10, 3);
