@@ -86,11 +86,12 @@ struct TrackedObject {
     /// When to apply it next, and the number of failed attempts.
     due: Instant,
     attempts: u32,
+    is_rejected: bool,
 }
 
 impl TrackedObject {
     fn new(object: DynamicObject) -> Self {
-        Self { object, route: None, due: Instant::now(), attempts: 0 }
+        Self { object, route: None, due: Instant::now(), attempts: 0, is_rejected: false }
     }
 
     fn reschedule(&mut self, is_settled: bool) {
@@ -303,21 +304,27 @@ impl ResourceReconciler {
     fn handle_watch_error(&mut self, source: usize, error: &watcher::Error) {
         tracing::debug!(%error, kind = SOURCES[source].kind, "cannot watch objects");
         if let watcher::Error::InitialListFailed(kube::Error::Api(status)) = error
-            && matches!(status.code, 403 | 404)
+            && (status.code == 404
+                || status.code == 403 && SOURCES[source].form != SourceForm::Document)
         {
             self.is_changed |= self.missing.insert(source);
         }
     }
 
-    /// Lets a restored gateway start once all objects are applied. Routes that cannot be listed
-    /// only delay that.
+    /// Lets a restored gateway start once all objects are applied. Rejected objects, and routes
+    /// that cannot be listed, only delay that.
     async fn finish_restore(&mut self) -> kube::Result<()> {
-        let is_applied = |(index, source): (usize, &SourceKind)| {
-            (source.is_route() && self.started.elapsed() > LIST_TIMEOUT)
-                || self.complete.contains(&index)
+        if self.has_finished_restore {
+            return Ok(());
+        }
+        let is_late = self.started.elapsed() > LIST_TIMEOUT;
+        let is_listed = |(index, source): (usize, &SourceKind)| {
+            self.complete.contains(&index)
                 || self.missing.contains(&index)
+                || (source.is_route() && is_late)
         };
-        if !self.has_finished_restore && SOURCES.iter().enumerate().all(is_applied) {
+        let has_rejections = self.objects.values().any(|stored| stored.is_rejected);
+        if SOURCES.iter().enumerate().all(is_listed) && (is_late || !has_rejections) {
             pending_restore::finish(&self.client, &self.install).await?;
             self.has_finished_restore = true;
         }
@@ -396,10 +403,9 @@ impl ResourceReconciler {
         let gone = self.claim(&claims).await?;
         self.exported =
             claims.keys().filter(|id| id.kind == "Export").map(|id| id.name.clone()).collect();
-        self.admit_proxies().await?;
+        // Neither this nor a failed status update may block other objects.
+        let mut failed = self.admit_proxies().await.err();
         outcomes.extend(self.apply(documents).await?);
-        // A failed status update must not block other objects.
-        let mut failed = None;
         for (id, mut outcome) in outcomes {
             if let Some(TrackedObject { route: Some(route), .. }) = self.objects.get(&id) {
                 outcome.unresolved = route.unresolved.clone();
@@ -408,12 +414,15 @@ impl ResourceReconciler {
                 || log_span!("object", kind = SOURCES[id.0].kind, object = id.1.service_name());
             let updated = self.update_status(&id, &outcome).in_span(span).await;
             if let Some(stored) = self.objects.get_mut(&id) {
+                stored.is_rejected = outcome.rejection.is_some();
                 stored.reschedule(matches!(updated, Ok(true)) && outcome.is_settled());
             }
             failed = updated.err().or(failed);
         }
         let refusal = self.remove(gone).await?;
-        self.finish_restore().await?;
+        if refusal.is_none() || self.started.elapsed() > LIST_TIMEOUT {
+            self.finish_restore().await?;
+        }
         refusal.or(failed).map_or(Ok(()), Err)
     }
 
@@ -554,7 +563,8 @@ impl ResourceReconciler {
                     )
                 }
                 Err(GatewayAdminError::Refused { reason, .. })
-                    if reason == ReasonCode::ResourceUnknown => {}
+                    if reason == ReasonCode::ResourceUnknown
+                        || reason == ReasonCode::InvalidRequest => {}
                 // The service is deleted after its export.
                 Err(GatewayAdminError::Refused { reason, .. })
                     if reason == ReasonCode::ServiceExported =>
@@ -563,8 +573,9 @@ impl ResourceReconciler {
                 }
                 // A link that the federation made outlives an object that configured it.
                 Err(error) if error.reason() == ReasonCode::LinkFederated => {}
-                // This is retried until there is another admitter, and must not block the rest.
-                Err(error) if error.reason() == ReasonCode::LastAdmitter => {
+                // This is retried, for example until there is another admitter, and must not block
+                // the rest.
+                Err(error @ GatewayAdminError::Refused { .. }) => {
                     refusal = Some(error.into());
                     continue;
                 }

@@ -20,6 +20,13 @@ pub(super) async fn token(
     let text = |field: &str| object.data["spec"]["invitation"][field].as_str();
     let Some(name) = text("secretName") else { return Ok(None) };
     let key = text("key").unwrap_or(INVITATION_KEY);
+    // No Secret has such a name, and the failed request would block all other objects.
+    let is_name = name.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && name.len() <= 253
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-".contains(&byte));
+    if !is_name {
+        return Ok(None);
+    }
     let token = secrets.get_opt(name).await?.and_then(|secret| secret.data?.remove(key));
     Ok(token.map(|token| String::from_utf8_lossy(&token.0).trim().to_owned()))
 }
