@@ -168,7 +168,9 @@ async fn attempt(
         write_private(&join_file, token.as_bytes())?;
     }
     let wait_file = prepare.run_dir.join(WAIT_FILE);
-    if start == GatewayStartMode::Resume && pending_restore::is_pending(client, install).await? {
+    if start != GatewayStartMode::Resume {
+        pending_restore::finish(client, install).await?;
+    } else if pending_restore::is_pending(client, install).await? {
         write_private(&wait_file, b"")?;
     }
     let listen: Vec<String> = prepare

@@ -2,7 +2,7 @@
 //! its backup may lack the latest policies.
 //!
 //! A key in the ConfigMap of the documents names the restored pod, so that it also waits after its
-//! node restarts. The leader clears the key, and the pod then deletes its gateway's wait file.
+//! node restarts. As the leader, it clears the key, and then deletes its gateway's wait file.
 
 use crate::error_chain::with_causes;
 use crate::install_scope::InstallScope;
@@ -27,9 +27,9 @@ pub(crate) async fn is_pending(client: &Client, install: &InstallScope) -> kube:
     Ok(install.read_config_map(client, CONFIG_MAP, KEY).await? == install.pod)
 }
 
-/// Records that the registry has the current objects.
+/// Records that this pod's registry has the current objects.
 pub(crate) async fn finish(client: &Client, install: &InstallScope) -> kube::Result<()> {
-    if install.read_config_map(client, CONFIG_MAP, KEY).await?.is_empty() {
+    if !is_pending(client, install).await? {
         return Ok(());
     }
     install.apply_config_map(client, CONFIG_MAP, KEY, String::new()).await

@@ -68,8 +68,11 @@ impl ReceivedPolicies {
         {
             newer.policies = newer.policies.max(revision);
         }
-        if self.access_revision.is_some_and(|sent| sent < self.ignored_for) {
-            newer.policies = newer.policies.max(self.ignored_for);
+        // a report has room for one revision, and the policies' is more urgent
+        if newer.policies == Revision::default()
+            && self.access_revision.is_some_and(|sent| sent < self.ignored_for)
+        {
+            newer.policies = self.ignored_for;
         }
         if self.trust_revision.is_some_and(|sent| sent < store.trust_revision()) {
             newer.trust = store.trust_revision();

@@ -5,6 +5,7 @@ use crate::traffic::{echo, echoes, echoing};
 use causeway_test_mesh::{Cluster, Mesh, SOON, Service, get, wait_until};
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 pub(crate) const PAY: &str = "payments.shop:80";
 /// What a sidecar logs when it changes its incarnation.
@@ -186,4 +187,38 @@ fn sidecars_never_get_the_policies_that_were_replaced_while_a_gateway_waited() {
     gateway.wait_ready();
     wait_until(SOON, "the sidecars have connected", || workloads() == 3);
     echo(&open).unwrap();
+}
+
+#[test]
+fn a_sidecar_follows_the_routes_of_a_gateway_whose_disk_was_restored() {
+    let mesh = Mesh::new("disk-restored");
+    let mut iad = mesh.cluster("iad").start();
+    let apps = ["payments", "other"].map(Service::http);
+    let _pay = mesh.sidecar(&iad, "pay").serve(PAY, apps[0].addr()).start();
+    let _other = mesh.sidecar(&iad, "other").serve("other.shop:80", apps[1].addr()).start();
+    let web = mesh.sidecar(&iad, "web").listen(PAY).start();
+    let reaches = |name| get(web.addr(PAY), "/").is_ok_and(|answer| answer.text() == name);
+    let gateway = &mut iad.gateways[0];
+    let snapshot = mesh.path("snapshot");
+    gateway.process.terminate(SOON);
+    let copied = Command::new("cp").arg("-a").args([&gateway.data_dir, &snapshot]).status();
+    assert!(copied.unwrap().success());
+    gateway.restart();
+    gateway.wait_ready();
+
+    for _ in 0..20 {
+        mesh.ok(&["token", "create", "--context", "iad"]);
+    }
+    let file = mesh.path("route.yaml");
+    let route = "apiVersion: causeway/v1\nkind: Route\nmetadata: { name: moved.shop }\nspec:\n  \
+        parentRefs: [{ name: payments.shop }]\n  rules: [{ backendRefs: [{ name: other.shop }] }]";
+    fs::write(&file, route).unwrap();
+    mesh.ok(&["apply", "-f", file.to_str().unwrap(), "--context", "iad"]);
+    wait_until(SOON, "the route applies", || reaches("other"));
+
+    gateway.process.terminate(SOON);
+    fs::remove_dir_all(&gateway.data_dir).unwrap();
+    fs::rename(&snapshot, &gateway.data_dir).unwrap();
+    gateway.restart();
+    wait_until(2 * SOON, "the route is gone", || reaches("payments"));
 }
