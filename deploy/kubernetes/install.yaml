@@ -2946,7 +2946,7 @@ rules:
   - { apiGroups: [""], resources: [secrets], verbs: [get] }
   - apiGroups: [""]
     resources: [configmaps]
-    resourceNames: [causeway-documents, causeway-pin]
+    resourceNames: [causeway-documents, causeway-pin, causeway-services]
     verbs: [get, patch]
   - apiGroups: [""]
     resources: [serviceaccounts]

@@ -5,8 +5,10 @@ mod watched;
 
 use crate::admin::{GatewayAdminApi, GatewayAdminError};
 use crate::clusterset::ExportedSnapshot;
+use crate::install_scope::InstallScope;
 use crate::inventory::{ClusterInventory, NodeObject, PodObject};
 use crate::labels::SERVICE_NAME;
+use crate::meshed_services;
 use crate::pods::{DeclaredSnapshot, PodServices};
 use causeway_api::{AssignmentsRequest, DescriptionsRequest, WorkloadInfo};
 use causeway_model::ReasonCode;
@@ -39,12 +41,14 @@ const DESCRIPTIONS_PATH: &str = "/v1/descriptions";
 /// gateway has all assignments.
 pub(crate) async fn run(
     client: Client,
+    install: InstallScope,
     admin: GatewayAdminApi,
     inventory: ClusterInventory,
     declared: watch::Sender<DeclaredSnapshot>,
     exported: watch::Sender<ExportedSnapshot>,
     ready: ReadyGuard,
 ) {
+    let meshed_before = meshed_services::read(&client, &install).await;
     let mut services = KindWatch::<Service>::all(&client, None);
     let mut slices = KindWatch::<EndpointSlice>::all(&client, Some(SERVICE_NAME));
     let mut sidecars = KindWatch::<PodObject>::all(&client, Some(causeway_inject::SIDECAR));
@@ -55,8 +59,14 @@ pub(crate) async fn run(
     let mut networks = watched::service_networks(&client);
     let mut exports = KindWatch::new(ExportObject::<false>::watch(client.clone()));
     let mut service_exports = KindWatch::new(ExportObject::<true>::watch(client));
-    let mut gateway =
-        GatewaySync { admin, is_synced: false, ready: Some(ready), declared, exported };
+    let mut gateway = GatewaySync {
+        admin,
+        is_synced: false,
+        ready: Some(ready),
+        declared,
+        exported,
+        meshed_before,
+    };
     let mut cache = ClusterCache { pods: PodServices::default(), inventory };
     let mut next = Instant::now();
     let mut handed_over: Option<Instant> = None;
@@ -104,6 +114,8 @@ struct GatewaySync {
     /// Read by the leader, which updates the registry.
     declared: watch::Sender<DeclaredSnapshot>,
     exported: watch::Sender<ExportedSnapshot>,
+    /// The Services that were in the mesh when this controller started, until they are marked.
+    meshed_before: Vec<String>,
 }
 
 impl GatewaySync {
@@ -135,6 +147,7 @@ impl GatewaySync {
 
     async fn try_sync(&mut self, cache: &mut ClusterCache) -> Result<(), GatewayAdminError> {
         let ClusterCache { pods, inventory } = cache;
+        pods.mark_meshed(std::mem::take(&mut self.meshed_before).iter().map(String::as_str));
         let changed_exports = pods.exports();
         if let Some(exports) = &changed_exports {
             self.exported.send_replace(Arc::new(exports.clone()));

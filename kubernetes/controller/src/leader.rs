@@ -16,6 +16,7 @@ pub(crate) use lease::LeaderLease;
 use crate::clusterset::ExportConflicts;
 use crate::error_chain::with_causes;
 use crate::ingress::IngressWriter;
+use crate::meshed_services::MeshedServicesReconciler;
 use crate::reconcile::{LeaderContext, Reconcile};
 use crate::retry::RetrySchedule;
 use crate::{imports, resources};
@@ -131,6 +132,12 @@ async fn lead(leader: &LeaderContext, ingress: Option<&IngressWriter>) {
             Duration::from_secs(3),
             "the service imports",
             imports::ImportReconciler::new(leader, conflicts)
+        ),
+        reconcile_every(
+            leader,
+            Duration::from_secs(1),
+            "the list of Services in the mesh",
+            MeshedServicesReconciler::default()
         ),
         blocked_pods::run(leader),
         OptionFuture::from(ingress.map(|writer| writer.run(leader))),

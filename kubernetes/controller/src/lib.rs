@@ -41,6 +41,7 @@ mod kinds;
 mod labels;
 mod leader;
 mod list_tracker;
+mod meshed_services;
 mod node_agent;
 mod object_key;
 mod pending_restore;

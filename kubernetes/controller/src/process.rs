@@ -248,8 +248,15 @@ async fn start(
     let (declared, services) = watch::channel(None);
     let (exports, exported) = watch::channel(clusterset::ExportedSnapshot::default());
     let inventory = ClusterInventory::new(config.network_policies, &install.namespace);
-    let assignments =
-        assignments::run(client.clone(), admin.clone(), inventory, declared, exports, assigned);
+    let assignments = assignments::run(
+        client.clone(),
+        install.clone(),
+        admin.clone(),
+        inventory,
+        declared,
+        exports,
+        assigned,
+    );
     spawn_until_stopped(&tasks, "assignments", assignments);
     // Bind each pod address, because an answer must come from the address that was queried.
     let listen = config.ips.into_iter().map(|ip| SocketAddr::new(ip, DNS_PORT)).collect();

@@ -117,7 +117,7 @@ rules:
   - { apiGroups: [""], resources: [secrets], verbs: [get] }
   - apiGroups: [""]
     resources: [configmaps]
-    resourceNames: [{{ $prefix }}-documents, {{ $prefix }}-pin]
+    resourceNames: [{{ $prefix }}-documents, {{ $prefix }}-pin, {{ $prefix }}-services]
     verbs: [get, patch]
   - apiGroups: [""]
     resources: [serviceaccounts]

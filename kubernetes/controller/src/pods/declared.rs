@@ -14,6 +14,8 @@ pub(crate) struct DeclaredService {
     pub(crate) port_names: BTreeMap<String, u16>,
     /// Why the Service is not reachable through the mesh, if it is not.
     pub(crate) unavailable_reason: Option<UnavailableReason>,
+    /// Whether it has joined the mesh with its own sidecars.
+    pub(crate) is_meshed: bool,
     /// Whether it has the type ExternalName, which cannot be exported.
     pub(crate) is_external: bool,
 }
@@ -98,6 +100,7 @@ impl PodServices {
             port_names: named.collect(),
             ports: ports.collect(),
             unavailable_reason: self.unavailable_reason(key),
+            is_meshed: self.meshed.contains(key),
             is_external: service.is_external,
         })
     }
