@@ -228,7 +228,7 @@ def _bootstrap(setup, position):
         downstream_tls = _tls(workdir, own, downstream, "Downstream", version)
         upstream_tls = _tls(workdir, own, upstream, "Upstream", version)
         listeners.append(
-            _listener(
+            listener(
                 service,
                 setup.addresses[own],
                 _port(ports, position),
@@ -236,7 +236,7 @@ def _bootstrap(setup, position):
                 setup.http and service != "iperf",
             )
         )
-        clusters.append(_cluster(service, host, ports[2] if last else ports[1], upstream_tls))
+        clusters.append(cluster(service, host, ports[2] if last else ports[1], upstream_tls))
     return {"static_resources": {"listeners": listeners, "clusters": clusters}}
 
 
@@ -281,7 +281,7 @@ def public_tls(workdir: File, own: str) -> dict[str, Any]:
     return tls
 
 
-def _socket(host, port):
+def socket_address(host, port):
     return {"socket_address": {"address": host, "port_value": port}}
 
 
@@ -301,7 +301,7 @@ def _http(service):
     return {"name": "envoy.filters.network.http_connection_manager", "typed_config": manager}
 
 
-def _listener(service, host, port, tls, http):
+def listener(service, host, port, tls, http):
     proxy = {
         "@type": "type.googleapis.com/envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy",
         "stat_prefix": service,
@@ -313,14 +313,14 @@ def _listener(service, host, port, tls, http):
         chain["transport_socket"] = tls
     return {
         "name": service,
-        "address": _socket(host, port),
+        "address": socket_address(host, port),
         "filter_chains": [chain],
         "tcp_backlog_size": 4096,
     }
 
 
-def _cluster(service, host, port, tls):
-    cluster = {
+def cluster(service, host, port, tls):
+    config = {
         "name": service,
         "type": "STATIC",
         "connect_timeout": "5s",
@@ -330,17 +330,19 @@ def _cluster(service, host, port, tls):
         },
         "load_assignment": {
             "cluster_name": service,
-            "endpoints": [{"lb_endpoints": [{"endpoint": {"address": _socket(host, port)}}]}],
+            "endpoints": [
+                {"lb_endpoints": [{"endpoint": {"address": socket_address(host, port)}}]}
+            ],
         },
     }
     if tls:
-        cluster["transport_socket"] = tls
+        config["transport_socket"] = tls
     if service == "grpc":
         options = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
-        cluster["typed_extension_protocol_options"] = {
+        config["typed_extension_protocol_options"] = {
             options: {
                 "@type": f"type.googleapis.com/{options}",
                 "explicit_http_config": {"http2_protocol_options": {}},
             }
         }
-    return cluster
+    return config

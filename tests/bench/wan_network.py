@@ -99,7 +99,7 @@ class Network(Sides):
         self.rtt_ms = 0
         self.idle_loops = ProcessSet()
 
-    def up(self) -> None:
+    def up(self, keeps_cores_awake: bool = True) -> None:
         for side in PREFIX:
             self.names[side] = self.enter_context(temporary_namespace(side, 9000))
         argv = [str(self.binary), "--seed", str(self.seed), "--between", *self.names.values()]
@@ -123,7 +123,8 @@ class Network(Sides):
                     Path("/proc/sys/net/ipv4", name).write_text(TCP_BUFFERS)
                 Path("/proc/sys/net/ipv4/tcp_no_metrics_save").write_text("1")
         self.use_congestion_control("bbr")
-        self._keep_cores_awake()
+        if keeps_cores_awake:
+            self._keep_cores_awake()
         self.enter_context(self.inside("iad"))
 
     def _keep_cores_awake(self) -> None:
