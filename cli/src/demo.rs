@@ -18,6 +18,7 @@ mod ports;
 mod reaper;
 mod report;
 mod run_command;
+mod search;
 mod service;
 mod stall;
 mod topology;

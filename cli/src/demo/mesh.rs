@@ -5,6 +5,7 @@ use super::child::{DemoEnvironment, DemoProcess};
 use super::cluster::DemoCluster;
 use super::reaper::ProcessReaper;
 use super::run_command::offer;
+use super::search::SearchSidecar;
 use super::service::DemoServices;
 use super::topology::{DemoGateway, DemoIngress, DemoPlan, DemoSidecar};
 use super::wait::{self, UnmetCondition};
@@ -37,6 +38,9 @@ pub(super) struct DemoMesh {
     pub(super) sidecars: Vec<(DemoSidecar, DemoProcess)>,
     pub(super) ingress: DemoProcess,
     pub(super) services: DemoServices,
+    /// Empty until the tour starts them.
+    search_sidecars: Vec<DemoProcess>,
+    reaper: Arc<ProcessReaper>,
 }
 
 impl DemoMesh {
@@ -54,7 +58,16 @@ impl DemoMesh {
             sidecars.into_iter().map(|plan| (plan, child(plan.name(), plan.telemetry()))).collect();
         let ingress = child(DemoIngress::NAME.to_owned(), DemoIngress::telemetry());
         ports::check(plan)?;
-        Ok(Self { plan, env: DemoEnvironment { exe, dir }, gateways, sidecars, ingress, services })
+        Ok(Self {
+            plan,
+            env: DemoEnvironment { exe, dir },
+            gateways,
+            sidecars,
+            ingress,
+            services,
+            search_sidecars: Vec::new(),
+            reaper,
+        })
     }
 
     /// Starts all processes, links the clusters and exports their services. Returns once requests
@@ -160,6 +173,30 @@ impl DemoMesh {
         let mut command = self.env.command();
         command.args(DemoIngress::args()).env("CAUSEWAY_TOKEN", token);
         self.ingress.start(command)
+    }
+
+    /// Starts a sidecar with this further flag, and waits until it is ready. `identity` has the
+    /// flags for its token.
+    pub(super) async fn start_search_sidecar(
+        &mut self,
+        sidecar: SearchSidecar,
+        identity: &[&str],
+        flag: &str,
+    ) -> Result<()> {
+        let create = ["token", "create", "--context", sidecar.cluster.name()];
+        let token = self.env.run_ok(&[&create[..], identity].concat()).await?;
+        let telemetry = sidecar.telemetry();
+        let mut command = self.env.command();
+        command.args(["sidecar", flag, "--drain", "2s"]).env("CAUSEWAY_TOKEN", token);
+        command.arg("--state-dir").arg(self.env.dir.join(sidecar.name));
+        command.arg(format!("--overlay={}:0", telemetry.ip()));
+        command.arg(format!("--telemetry={telemetry}"));
+        let name = sidecar.name.to_owned();
+        let mut child = DemoProcess::new(name, telemetry, &self.env.dir, self.reaper.clone());
+        child.start(command)?;
+        let ready = child.wait_ready().await;
+        self.search_sidecars.push(child);
+        ready.map(drop)
     }
 
     /// Creates a federation in the first cluster, and lets the others join it.
@@ -291,13 +328,15 @@ impl DemoMesh {
     /// Every process.
     pub(super) fn children(&mut self) -> impl Iterator<Item = &mut DemoProcess> {
         let gateways = self.gateways.iter_mut().map(|(_, child)| child);
-        gateways.chain(self.sidecars.iter_mut().map(|(_, child)| child)).chain([&mut self.ingress])
+        let sidecars = self.sidecars.iter_mut().map(|(_, child)| child);
+        gateways.chain(sidecars).chain(&mut self.search_sidecars).chain([&mut self.ingress])
     }
 
     /// Sends SIGTERM to all processes, sidecars first. Returns the names of those that had to be
     /// killed.
     pub(super) async fn stop(&mut self) -> Vec<String> {
         let sidecars = self.sidecars.iter_mut().map(|(_, child)| child);
+        let sidecars = sidecars.chain(&mut self.search_sidecars);
         let mut killed = stop(sidecars.chain([&mut self.ingress]).collect()).await;
         killed.extend(stop(self.gateways.iter_mut().map(|(_, child)| child).collect()).await);
         killed

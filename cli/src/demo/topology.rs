@@ -10,7 +10,7 @@ const OVERLAY_PORT: u16 = 7443;
 /// The admin API's port.
 const ADMIN_PORT: u16 = 7444;
 /// Port for metrics and readiness.
-const TELEMETRY_PORT: u16 = 7445;
+pub(super) const TELEMETRY_PORT: u16 = 7445;
 
 /// Which processes the demo runs.
 #[derive(Clone, Copy, Debug)]

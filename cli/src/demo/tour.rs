@@ -3,6 +3,7 @@
 //! The tour continues after a failed step, so that one run shows all failures.
 
 mod federation_and_evacuation;
+mod overflow;
 
 use super::apps::DemoApp;
 use super::cluster::DemoCluster;
@@ -58,6 +59,7 @@ pub(super) async fn run(mesh: &mut DemoMesh, rounds: u8) -> Result<(bool, String
         tour.round(round, 2).await?;
         tour.step("restart the learners", async |tour| tour.restart(2).await).await?;
     }
+    tour.step("overflow to another region, and back", Tour::overflow).await?;
     Ok((tour.report.has_passed(), tour.report.summary()))
 }
 
