@@ -13,7 +13,9 @@ mod fixture;
 mod incarnations;
 mod interface;
 mod mixed;
+mod overflow;
 mod raft;
+mod statistics;
 mod stored_data;
 mod upgrade;
 
