@@ -25,9 +25,10 @@ use crate::metrics::{DirectionMetrics, FlowCounters, SidecarMetrics, TrafficDire
 use crate::peer::{PeerTarget, StreamPeer};
 use crate::quic_stream::RelayEnd;
 use crate::trace::RecordTrace;
-use causeway_http::{BodyProgress, HttpRefusal, RefusingHop, WatchedBody};
+use causeway_balance::LoadReport;
+use causeway_http::{BodyProgress, HttpRefusal, RefusingHop, ResponseHead, WatchedBody};
 use causeway_model::{
-    ClusterId, Locality, Protocol, ReasonCode, ServiceName, SpiffeId, WorkloadId,
+    ClusterId, Locality, Protocol, ReasonCode, ServiceName, SpiffeId, SpillReason, WorkloadId,
 };
 use causeway_runtime::DrainGuard;
 use causeway_runtime::logs::{enter_span, is_debug_enabled};
@@ -99,6 +100,8 @@ pub(crate) struct AccessLogEntry {
     pub(crate) peer_locality: Option<Arc<Locality>>,
     /// What it says about its workload.
     pub(crate) peer_description: Option<Arc<WorkloadDescription>>,
+    /// Why no nearer endpoint was picked (outbound only).
+    pub(crate) spill_reason: SpillReason,
     /// The original destination of an intercepted connection.
     pub(crate) dst_addr: Option<SocketAddr>,
     /// Its name, if it is outside the mesh.
@@ -196,6 +199,7 @@ impl AccessLogEntry {
             dst_identity: None,
             peer_locality: None,
             peer_description: None,
+            spill_reason: SpillReason::default(),
             is_reset_by_server: false,
             dst_addr: None,
             dst_host: None,
@@ -278,6 +282,11 @@ impl AccessLogEntry {
     /// Observes whether the response's `body` keeps the caller waiting.
     pub(crate) fn watch_download<B>(&self, body: B) -> WatchedBody<B, &BodyProgress> {
         WatchedBody { body, progress: self.http.as_ref().map(|http| &http.wait.response_body) }
+    }
+
+    /// How long the application has had to wait for the request body.
+    pub(crate) fn upload_time(&self) -> Duration {
+        self.http.as_ref().map_or(Duration::ZERO, |http| http.wait.upload_time_so_far(http.is_grpc))
     }
 
     /// Time since it started.
@@ -395,6 +404,15 @@ impl AccessLogEntry {
 
     /// Records the response head from the endpoint or the application.
     pub(crate) fn record_response(&mut self, status: StatusCode, headers: &HeaderMap) {
+        self.record_head(status, headers, None);
+    }
+
+    /// Records a response head from the endpoint, with its load report.
+    pub(crate) fn record_peer_response(&mut self, head: &ResponseHead) {
+        self.record_head(head.status, &head.headers, head.load.as_ref().map(LoadReport::decode));
+    }
+
+    fn record_head(&mut self, status: StatusCode, headers: &HeaderMap, load: Option<LoadReport>) {
         if is_debug_enabled() {
             self.debug_response(status, headers);
         }
@@ -404,7 +422,9 @@ impl AccessLogEntry {
             let RequestWait { length, timeout, .. } = http.wait;
             let may_be_endless =
                 length.is_none() && timeout.is_none() && http.peer_refusal.is_none();
-            self.meter.pick.iter().for_each(|pick| pick.record_head(may_be_endless));
+            if let Some(pick) = &self.meter.pick {
+                pick.record_head(http.outcome(), load, may_be_endless);
+            }
         }
     }
 
@@ -417,7 +437,14 @@ impl AccessLogEntry {
 
     /// Records the [`grpc_status`] of the response's trailers.
     pub(crate) fn record_trailer_status(&mut self, status: Option<u8>) {
-        self.http.iter_mut().for_each(|http| http.set_trailer_status(status));
+        let Some(http) = &mut self.http else { return };
+        http.set_trailer_status(status);
+        if let Some(pick) = &self.meter.pick
+            && status.is_some()
+            && http.outcome().is_error()
+        {
+            pick.set_outcome(http.outcome());
+        }
     }
 
     /// Records that the response ended early, and not because the caller cancelled.

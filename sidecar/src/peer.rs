@@ -11,6 +11,7 @@ mod stalled_readers;
 mod stream_peer;
 mod target;
 mod trust;
+mod wire_meter;
 
 pub(crate) use direct_paths::{DirectPaths, own_addresses};
 pub(crate) use local_ingress::LocalIngress;
@@ -19,6 +20,7 @@ pub(crate) use stalled_readers::{SpareWindows, StalledReaders};
 pub(crate) use stream_peer::StreamPeer;
 pub(crate) use target::PeerTarget;
 pub(crate) use trust::{LocalClose, TrustGuard, TrustMonitor};
+pub(crate) use wire_meter::WireMeter;
 
 use crate::udp::FlowTable;
 use causeway_control::AddressWatch;
@@ -81,6 +83,8 @@ pub(crate) struct PeerConnection {
     pub(crate) identity: SpiffeId,
     /// Where it runs: what a client says, or what the registry says about a server.
     pub(crate) locality: OnceLock<Arc<Locality>>,
+    /// The region of a server whose zone is not known yet.
+    pub(crate) cluster_locality: OnceLock<Arc<Locality>>,
     /// What it says about its workload. Older releases say nothing.
     pub(crate) description: OnceLock<Arc<WorkloadDescription>>,
     /// Set if a server in another cluster has services with compression.
@@ -173,6 +177,7 @@ impl PeerConnection {
             identity,
             identity_header: IdentityHeader::default(),
             locality: OnceLock::new(),
+            cluster_locality: OnceLock::new(),
             description: OnceLock::new(),
             compressed: OnceLock::new(),
             claimed_ip: hello.direct.first().map(SocketAddr::ip),
@@ -351,14 +356,16 @@ impl PeerConnection {
         let _ = self.connection.send_datagram(bytes::Bytes::new());
     }
 
-    /// Marks the connection and the sidecar as active while there are streams.
-    async fn track_activity(&self, overlay: &Overlay) -> Infallible {
+    /// Marks the connection and the sidecar as active while there are streams, and counts its
+    /// packets in that time.
+    async fn track_activity(&self, overlay: &Overlay, meter: &mut WireMeter<'_>) -> Infallible {
         loop {
             self.first_stream.notified().await;
             let _guard = overlay.keep_active();
             self.active.send_replace(true);
             while self.streams() > 0 || self.last_used.lock().elapsed() < ACTIVITY_LINGER {
                 next_tick(ACTIVITY_LINGER).await;
+                meter.sample(self);
             }
             self.active.send_replace(false);
         }
@@ -407,6 +414,7 @@ impl PeerConnection {
         endpoint: &OverlayEndpoint,
         direct: &[SocketAddr],
         idle: Option<Duration>,
+        mut meter: WireMeter<'_>,
     ) -> ConnectionError {
         let large_packets = if self.protocol >= LARGE_PACKETS {
             membership.large_packets(endpoint, &self.identity)
@@ -429,9 +437,10 @@ impl PeerConnection {
         };
         // without gateways, a direct path ends for good with its last connection
         let is_needed = || same && membership.direct_paths.is_only_path_to(self.instance);
+        let overlay = membership.direct_paths.overlay();
         let end = tokio::select! {
             end = self.connection.closed() => end,
-            never = self.track_activity(membership.direct_paths.overlay()) => match never {},
+            never = self.track_activity(overlay, &mut meter) => match never {},
             () = gone => {
                 self.trust_guard.end(
                     CloseCode::InstanceGone,
@@ -453,6 +462,7 @@ impl PeerConnection {
             }
         };
         drop(guard);
+        meter.sample(self);
         end
     }
 

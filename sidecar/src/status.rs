@@ -8,7 +8,7 @@ use crate::config::SidecarConfig;
 use crate::egress::EgressControl;
 use crate::inbound::AppConnector;
 use crate::ingress::CertificateFiles;
-use crate::metrics::SidecarMetrics;
+use crate::metrics::{SidecarMetrics, TrafficDirection};
 use crate::outbound::PeerPool;
 use crate::peer::{MeshMembership, PeerConnection};
 use causeway_dns::DnsMetrics;
@@ -52,8 +52,11 @@ impl StatusMonitor {
         let mut gauges = StatusMetrics::default();
         all.registry(|registry| gauges.register(registry));
         let (measured, latest) = watch::channel((Vec::new(), 0));
+        let inbound = self.metrics.direction(TrafficDirection::Inbound);
         self.metrics.traffic.set_status_source(move |status: &mut SidecarStatus| {
             (status.paths, status.cpu_wait_percent) = latest.borrow().clone();
+            let open_calls = inbound.open.get() + inbound.requests_open.get();
+            status.open_calls = u32::try_from(open_calls).ok();
         });
         // the overlay's buffers keep their size until a restart
         let small_buffers = problems::small_socket_buffers(self.overlay.local_addr());

@@ -2,12 +2,13 @@
 
 use super::query::QueryArgs;
 use super::traffic::cells::{TrafficState, per_second};
-use super::traffic::{self, TrafficFilter, TrafficOrder, tables};
+use super::traffic::{self, TrafficFilter, TrafficOrder, locality, tables};
 use crate::api::{AdminRequest, LiveClient};
 use crate::output::{self, OutputFormat, Palette, TextTable, optional, with_progress};
 use crate::value_parsers::integer_in;
 use anyhow::Result;
 use causeway_api::egress::EgressResponse;
+use causeway_api::locality::LocalityResponse;
 use causeway_api::stats::{EndpointTraffic, ServiceActivity, ServiceStats, StatsResponse};
 use causeway_model::ServiceName;
 use std::io::IsTerminal;
@@ -24,8 +25,11 @@ const AFTER_HELP: &str = "Shows the services of this cluster and those that link
     500 ms or more, or if at least two requests, and 1 in 500, take that long and five times the \
     median. It is unreachable while the link to its cluster is down or paused. FAILURE is the most \
     frequent reason, and PARTY is responsible for it. WAITING counts the requests that have no \
-    response yet, and OLDEST is their highest age.\n\nExamples:\n  causeway stat\n  \
+    response yet, and OLDEST is their highest age. SHED is the share of requests that the \
+    application answered with 429 or RESOURCE_EXHAUSTED. They do not lower SUCCESS, but from 1% \
+    the service is shedding.\n\nExamples:\n  causeway stat\n  \
     causeway stat -n shop --sort p99 --window 10m\n  \
+    causeway stat --locality --window 1h\n  \
     causeway stat payments.shop      with routes, paths, callers and endpoints";
 
 #[derive(Debug, clap::Args)]
@@ -36,6 +40,9 @@ pub(crate) struct Args {
     service: Option<ServiceName>,
     #[command(flatten)]
     filter: TrafficFilter,
+    /// Show the calls that left their zone or region, and the bytes between them by namespace
+    #[arg(long, conflicts_with_all = ["service", "cluster", "sort", "limit"])]
+    locality: bool,
     /// The time that the figures cover, 2s to 1h
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = traffic::window)]
     window: u32,
@@ -55,6 +62,7 @@ impl Args {
         let api = LiveClient::for_target(&self.query.target)?;
         match &self.service {
             Some(service) => self.show_one(&api, service),
+            None if self.locality => self.show_locality(&api),
             None => self.show_all(&api),
         }
     }
@@ -74,6 +82,18 @@ impl Args {
         }
         summary.iter().for_each(|summary| output::note(summary));
         self.note_window(stats.window_seconds);
+        Ok(())
+    }
+
+    fn show_locality(&self, api: &LiveClient) -> Result<()> {
+        let request = self.filter.request("/v1/locality", self.window);
+        let found: LocalityResponse = with_progress("collecting statistics", || api.get(&request))?;
+        self.query.output.show(&found, |found| locality::report(found, Palette::for_stdout()))?;
+        found.gaps.iter().for_each(|gap| output::warn(gap));
+        if found.spills.is_empty() && found.transfers.is_empty() {
+            self.filter.warn_of_unknown_namespace(api);
+        }
+        self.note_window(found.window_seconds);
         Ok(())
     }
 
@@ -139,6 +159,7 @@ fn details(activity: &ServiceActivity, palette: Palette) -> String {
         ("Callers", tables::edges(&activity.callers)),
         ("Calls to other services", tables::edges(&activity.callees)),
         ("Endpoints, over at most the last minute", endpoints(&activity.endpoints)),
+        (locality::SPILLS_TITLE, locality::spills(&activity.spills)),
     ];
     let mut text = tables::services(&activity.clusters).paint(palette);
     for (title, table) in sections.iter().filter(|(_, table)| !table.is_empty()) {

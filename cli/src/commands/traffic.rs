@@ -1,6 +1,7 @@
 //! Flags and formatting shared by the commands that show traffic statistics.
 
 pub(super) mod cells;
+pub(super) mod locality;
 pub(super) mod tables;
 
 use crate::api::{AdminRequest, LiveClient};

@@ -7,6 +7,7 @@ mod failures;
 mod hangs;
 mod latency;
 mod onset;
+mod overload;
 mod ranking;
 mod service_traffic;
 mod sidecars;
@@ -193,6 +194,7 @@ fn judge_reports(state: &GatewayState, totals: &ServiceTotals) -> ReportedCauses
         sidecars += 1;
     }
     causes.extend(lost_sidecars::causes(state));
+    causes.extend(health_checks::evacuations::causes(state));
     causes.extend(sidecars::without_egress_support(state));
     let TrafficFindings { causes: found, edges, services, gaps } = suspects::examine(state, totals);
     let unknown = found.iter().filter(|cause| cause.reason == Reason::UnknownService.name());

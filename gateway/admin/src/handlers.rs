@@ -111,6 +111,7 @@ operations! {
     get "/v1/stats" => stats::list, "List traffic by service";
     get "/v1/stats/{service}" => stats::show, "Show the traffic of a service";
     get "/v1/edges" => stats::edges, "List traffic by caller and service";
+    get "/v1/locality" => stats::locality, "List traffic between zones and regions";
     get "/v1/egress" => egress::list, "List destinations outside the mesh";
     get "/v1/sidecars" => stats::sidecars, "List the status of sidecars";
     get "/v1/tap" => tap::poll, "Poll for individual requests";

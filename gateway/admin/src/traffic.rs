@@ -1,5 +1,6 @@
 //! Traffic statistics in the types of the admin API, for its handlers and for the diagnosis.
 
+pub(crate) mod locality;
 mod names;
 mod offers;
 mod services;

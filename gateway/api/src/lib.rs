@@ -26,6 +26,7 @@ mod federation;
 mod gateways;
 pub mod ingresses;
 mod links;
+pub mod locality;
 pub mod paths;
 mod revocations;
 mod services;

@@ -1,5 +1,6 @@
 //! Types for traffic statistics. Rates and latencies cover the requested window.
 
+use crate::locality::SpillStats;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -26,6 +27,10 @@ pub struct TrafficSummary {
     pub requests: u64,
     /// Requests whose caller got an error or no complete response.
     pub failed_requests: u64,
+    /// Requests that the application answered with 429 or `RESOURCE_EXHAUSTED`. They do not count
+    /// as failed.
+    #[serde(default)]
+    pub shed_requests: u64,
     /// TCP connections and UDP flows that carry no HTTP.
     pub connections: u64,
     /// Connections that were refused, reset or left unanswered. They count when they end.
@@ -186,6 +191,9 @@ pub struct ServiceActivity {
     /// The requests from, to and within this cluster by method and path, the busiest first.
     #[serde(default)]
     pub paths: Vec<RequestGroupStats>,
+    /// The calls of this cluster that left their zone, the most first.
+    #[serde(default)]
+    pub spills: Vec<SpillStats>,
     /// The sum of `callers` for each minute of the last hour, oldest first.
     pub history: Vec<TrafficPoint>,
     /// The sum of `callers` for every two seconds of the last minute.

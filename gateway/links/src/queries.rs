@@ -7,7 +7,7 @@ use causeway_gateway_state::token_bucket::DebtBucket;
 use causeway_gateway_state::{GatewayState, refusal};
 use causeway_model::{ClusterFacts, ReasonCode};
 use causeway_transport::{Connection, FrameReader, FrameWriter, RecvStream, SendStream};
-use causeway_wire::telemetry::links::LinkQuery;
+use causeway_wire::telemetry::links::{LinkQuery, link_format};
 use std::time::{Duration, Instant};
 
 /// Questions per connection: 5 per second. One may add up an hour of traffic.
@@ -17,13 +17,18 @@ const BURST: u32 = 10;
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Answers one question at a time until the connection closes.
-pub(crate) async fn serve(state: GatewayState, connection: Connection, asker: ClusterFacts) {
+pub(crate) async fn serve(
+    state: GatewayState,
+    connection: Connection,
+    asker: ClusterFacts,
+    protocol: u16,
+) {
     let mut limit = DebtBucket::new(INTERVAL, BURST);
     while let Ok((send, receive)) = connection.accept_bi().await {
         while let Err(due) = limit.try_take(Instant::now()) {
             tokio::time::sleep_until(due.into()).await;
         }
-        let answering = answer(&state, &connection, &asker, (send, receive));
+        let answering = answer(&state, &connection, &asker, link_format(protocol), (send, receive));
         if let Err(error) = tokio::time::timeout(TIMEOUT, answering).await {
             tracing::debug!(cluster = %asker.name, %error, "a query was not answered");
         }
@@ -34,6 +39,7 @@ async fn answer(
     state: &GatewayState,
     connection: &Connection,
     asker: &ClusterFacts,
+    format: u16,
     (send, receive): (SendStream, RecvStream),
 ) {
     let mut writer = FrameWriter::new(send);
@@ -47,7 +53,7 @@ async fn answer(
             let asker = asker.clone();
             let add_up = move || export_stats(&telemetry, &asker, ask.seconds);
             for page in state.telemetry.link_threads.run(add_up).await {
-                if writer.send(&LinkQuery::from(page)).await.is_err() {
+                if writer.send_in(format, &LinkQuery::from(page)).await.is_err() {
                     return;
                 }
             }
@@ -68,7 +74,7 @@ async fn answer(
         }
         _ => refusal(0, ReasonCode::Unsupported, "this release does not know the question").into(),
     };
-    if writer.send(&reply).await.is_ok() {
+    if writer.send_in(format, &reply).await.is_ok() {
         let _ = writer.finish();
     }
 }

@@ -280,7 +280,8 @@ fn start_queries(
     let node = peer.node;
     let link = LinkConnection { cluster, node, protocol, connection: connection.clone() };
     state.telemetry.links.register(link);
-    let answering = crate::queries::serve(state.clone(), connection.clone(), peer.cluster.clone());
+    let answering =
+        crate::queries::serve(state.clone(), connection.clone(), peer.cluster.clone(), protocol);
     state.tasks.spawn("link queries", answering);
 }
 

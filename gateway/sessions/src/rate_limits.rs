@@ -85,7 +85,9 @@ impl SidecarRateLimits {
                 (&mut self.lists, units(report.rows.len() + report.events.len(), ROWS_PER_UNIT))
             }
             ToGateway::Details(details) => {
-                (&mut self.lists, units(details.peers.len() + details.groups.len(), ROWS_PER_UNIT))
+                let transfers = details.transfers.as_ref().map_or(0, |report| report.rows.len());
+                let rows = details.peers.len() + details.groups.len() + transfers;
+                (&mut self.lists, units(rows, ROWS_PER_UNIT))
             }
             ToGateway::Outside(report) => {
                 (&mut self.lists, units(report.rows.len(), ROWS_PER_UNIT))

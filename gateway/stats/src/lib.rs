@@ -9,8 +9,10 @@ mod packed;
 mod series;
 mod store;
 mod tap_log;
+mod transfer_key;
 
 pub use outside_log::{OutsideEntry, OutsideLog};
 pub use series::{FINE_STEP, MAX_WINDOW, Resolution, Span};
 pub use store::{EdgeKey, EndpointKey, Reporter, TrafficStore};
 pub use tap_log::{LoggedEvent, TapLog};
+pub use transfer_key::{TransferEnd, TransferKey};

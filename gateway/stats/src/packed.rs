@@ -3,10 +3,11 @@
 
 use causeway_wire::telemetry::TrafficCounts;
 
-fn totals(counts: &mut TrafficCounts) -> [&mut u64; 7] {
+fn totals(counts: &mut TrafficCounts) -> [&mut u64; 8] {
     [
         &mut counts.requests,
         &mut counts.failed_requests,
+        &mut counts.shed_requests,
         &mut counts.connections,
         &mut counts.failed_connections,
         &mut counts.retries,
@@ -23,6 +24,11 @@ pub(crate) fn pack(counts: &mut TrafficCounts) -> Vec<u8> {
     for &(index, count) in counts.latency.indexed() {
         bytes.push(index);
         put_varint(&mut bytes, count.into());
+    }
+    put_varint(&mut bytes, counts.spills.entries().len() as u64);
+    for &(spill, calls) in counts.spills.entries() {
+        bytes.push(spill.into());
+        put_varint(&mut bytes, calls);
     }
     for failure in &counts.failures {
         put_varint(&mut bytes, failure.count);
@@ -55,6 +61,10 @@ impl CountSum {
             let count = u32::try_from(take_varint(&mut bytes)).unwrap_or(u32::MAX);
             let bucket = &mut self.buckets[usize::from(index)];
             *bucket = bucket.saturating_add(count);
+        }
+        for _ in 0..take_varint(&mut bytes) {
+            let Some(&spill) = bytes.split_off_first() else { return };
+            self.plain.spills.record(spill.into(), take_varint(&mut bytes));
         }
         while !bytes.is_empty() {
             let count = take_varint(&mut bytes);
@@ -128,6 +138,9 @@ mod tests {
                 }
                 for _ in 0..number() % 10 {
                     counts.add_failure(&format!("é-{}", number() % 12), number(), "");
+                }
+                for _ in 0..number() % 4 {
+                    counts.spills.record((number().to_le_bytes()[0] % 18).into(), number());
                 }
                 expected.add(&counts);
                 sum.add_packed(&pack(&mut counts));

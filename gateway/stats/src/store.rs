@@ -1,10 +1,13 @@
-//! The traffic of a cluster, by edge, by endpoint, and by route or path.
+//! The traffic of a cluster, by edge, by endpoint, by route or path, and between zones.
 
 use crate::limits::SeriesLimits;
 use crate::packed::CountSum;
 use crate::series::{CountSeries, Resolution, Span};
+use crate::transfer_key::TransferKey;
 use causeway_model::{ClusterId, ServiceName, SpiffeId, WorkloadId};
-use causeway_wire::telemetry::details::{GroupRow, GroupedBy, OTHER_GROUP, TrafficDetails};
+use causeway_wire::telemetry::details::{
+    GroupRow, GroupedBy, OTHER_GROUP, TrafficDetails, TransferReport,
+};
 use causeway_wire::telemetry::{
     MAX_FAILURES, ObservedBy, TrafficCounts, TrafficRow, WaitingRequests, bounded_text,
     is_response_timeout,
@@ -176,12 +179,14 @@ pub struct TrafficStore {
     groups: SeriesMap<GroupKey>,
     /// Counted apart, so that paths never displace edges.
     groups_by_owner: HashMap<SpiffeId, usize>,
+    transfers: SeriesMap<TransferKey>,
+    transfers_by_owner: HashMap<SpiffeId, usize>,
     expired_at: u64,
     retention: SeriesRetention,
     group_retention: SeriesRetention,
     limits: SeriesLimits,
     dropped_rows: u64,
-    /// When the latest row of an edge or endpoint found no room.
+    /// When the latest row of an edge, endpoint or transfer found no room.
     dropped_at: Option<u64>,
     /// The same for routes and paths.
     group_dropped_at: Option<u64>,
@@ -199,6 +204,8 @@ impl TrafficStore {
             series_by_owner: HashMap::new(),
             groups: BTreeMap::new(),
             groups_by_owner: HashMap::new(),
+            transfers: BTreeMap::new(),
+            transfers_by_owner: HashMap::new(),
             expired_at: now,
             retention: SeriesRetention { start: now, bytes: 0 },
             group_retention: SeriesRetention { start: now, bytes: 0 },
@@ -261,6 +268,25 @@ impl TrafficStore {
             }
         }
         details.groups.iter().for_each(|row| self.add_group(now, reporter.identity, row));
+        if let Some(transfers) = &details.transfers {
+            self.add_transfers(now, reporter.identity, transfers);
+        }
+    }
+
+    fn add_transfers(&mut self, now: u64, owner: &SpiffeId, report: &TransferReport) {
+        for row in &report.rows {
+            let Some((key, counts)) = TransferKey::of_row(owner, &report.locality, row) else {
+                continue;
+            };
+            let owners = &mut self.transfers_by_owner;
+            match tracked(&mut self.transfers, owners, self.limits, key, owner, row.side) {
+                Some(transfer) => transfer.add(now, &counts),
+                None => {
+                    self.dropped_rows += 1;
+                    self.dropped_at = Some(now);
+                }
+            }
+        }
     }
 
     fn add_group(&mut self, now: u64, owner: &SpiffeId, row: &GroupRow) {
@@ -323,6 +349,7 @@ impl TrafficStore {
         self.retention.enforce(now, self.limits.bytes, |start| {
             drop_before(&mut self.edges, &mut self.series_by_owner, start, now)
                 + drop_before(&mut self.endpoints, &mut self.series_by_owner, start, now)
+                + drop_before(&mut self.transfers, &mut self.transfers_by_owner, start, now)
         });
         self.group_retention.enforce(now, self.limits.bytes / 2, |start| {
             drop_before(&mut self.groups, &mut self.groups_by_owner, start, now)
@@ -415,6 +442,12 @@ impl TrafficStore {
     ) -> Vec<(String, TrafficCounts)> {
         let all = self.groups_of(service, by);
         all.filter_map(|(key, group)| Some((key.2.clone(), group.sum(span)?))).collect()
+    }
+
+    /// The bytes of the IP packets between zones in `span`. The other counts are zero.
+    pub fn transfers(&self, span: &Span) -> Vec<(TransferKey, TrafficCounts)> {
+        let all = self.transfers.iter();
+        all.filter_map(|(key, transfer)| Some((key.clone(), transfer.sum(span)?))).collect()
     }
 
     /// The calls to `service` in each interval of `span`, by its start.
@@ -523,6 +556,7 @@ fn add_to_edge(
 fn without_examples(counts: &TrafficCounts) -> Cow<'_, TrafficCounts> {
     if counts.failures.is_empty()
         && counts.failed_requests == 0
+        && counts.shed_requests <= counts.requests
         && counts.waiting == WaitingRequests::default()
     {
         return Cow::Borrowed(counts);
@@ -530,6 +564,7 @@ fn without_examples(counts: &TrafficCounts) -> Cow<'_, TrafficCounts> {
     let (failures, waiting) = Default::default();
     let mut copy = TrafficCounts { failures, waiting, ..counts.clone() };
     copy.failed_requests = copy.failed_requests.min(copy.requests);
+    copy.shed_requests = copy.shed_requests.min(copy.requests - copy.failed_requests);
     for failure in &counts.failures {
         copy.add_failure(&short_reason(&failure.reason), failure.count, "");
     }

@@ -16,11 +16,13 @@ mod large_packets;
 mod path_quality;
 mod reader;
 mod stripe_sender;
+mod wire_bytes;
 mod writer;
 
 pub use budget::WindowBudget;
 pub use large_packets::LargePackets;
 pub(crate) use reader::StripeReader;
+pub use wire_bytes::WireBytes;
 pub(crate) use writer::StripeWriter;
 
 use crate::congestion::CongestionHandle;
@@ -163,6 +165,13 @@ impl FlowControl {
         let stripes = &self.lock().stripe_connections.sending;
         let all = stripes.iter().map(|stripes| &stripes.connection).chain([&self.connection]);
         all.map(|connection| connection.stats().frame_tx.stream).sum()
+    }
+
+    /// All packets exchanged with the peer so far, also large ones.
+    pub fn wire_bytes(&self) -> WireBytes {
+        let mut bytes = self.lock().stripe_connections.wire_bytes();
+        bytes.add_datagrams(&self.connection);
+        bytes
     }
 
     /// Why a stripe was lost: the main connection's close, or else its own `error`.

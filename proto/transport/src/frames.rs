@@ -157,6 +157,15 @@ impl FrameWriter {
         Ok(self.stream.write_chunk(message.to_frame()?).await?)
     }
 
+    /// Like [`Self::send`], without the fields that are newer than the format version `newest`.
+    pub async fn send_in<M: Message>(
+        &mut self,
+        newest: u16,
+        message: &M,
+    ) -> Result<(), FrameError> {
+        Ok(self.stream.write_chunk(message.to_frame_in(newest)?).await?)
+    }
+
     /// Finishes the stream.
     ///
     /// # Errors

@@ -42,7 +42,7 @@ pub use close_reason::{
 pub use connection::{alpn, close, exporter, peer_chain, peer_identity, unloaded_rtt};
 pub use endpoint::{BootstrapEndpoint, ConnectionKind, OverlayDestination, OverlayEndpoint};
 pub use error::{ConnectError, FrameError, PeerError};
-pub use flow_control::{FlowControl, LargePackets, WindowBudget};
+pub use flow_control::{FlowControl, LargePackets, WindowBudget, WireBytes};
 pub use frames::{FrameReader, FrameSource, FrameWriter, read_frame};
 pub use happy_eyeballs::{
     HandshakeAttemptError, HappyEyeballsError, race_connect, race_targets, resolve,

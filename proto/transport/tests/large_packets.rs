@@ -23,6 +23,8 @@ struct Upload {
     read: usize,
     /// How often the client has started to set up a stripe connection.
     setups: Arc<AtomicUsize>,
+    client: Arc<FlowControl>,
+    server: Arc<FlowControl>,
 }
 
 impl Upload {
@@ -52,7 +54,7 @@ impl Upload {
         let mut numbers = OffsetWriter { send, written: 0 };
         numbers.write(8).await.unwrap();
         let recv = server.wrap(pair.server.accept_bi().await.unwrap()).1;
-        Self { pair, numbers, recv, read: 0, setups }
+        Self { pair, numbers, recv, read: 0, setups, client, server }
     }
 
     async fn in_large_packets() -> Self {
@@ -117,6 +119,27 @@ async fn an_idle_transfer_releases_the_stripe_connection_and_continues_later() {
     }
     assert!(!upload.advance().await);
     upload.advance_until(true).await;
+}
+
+#[tokio::test]
+async fn wire_bytes_match_the_socket_during_and_after_large_packets() {
+    let compare = |upload: &Upload| {
+        let socket = upload.pair.a.overlay.metrics();
+        let expected = socket.sent_bytes.get() + 28 * socket.sent_datagrams.get();
+        let sent = upload.client.wire_bytes().sent;
+        assert!(sent.abs_diff(expected) < expected / 100, "{sent} for {expected}");
+        let received = upload.server.wire_bytes().received;
+        assert!(received > upload.read as u64, "{received} for {}", upload.read);
+    };
+    let mut upload = Upload::in_large_packets().await;
+    for _ in 0..4 {
+        upload.advance().await;
+    }
+    compare(&upload);
+    upload.pair.gateways.iter().for_each(|gateway| gateway.loses_every.store(101, Relaxed));
+    upload.advance_until(false).await;
+    until("the stripe connection closes", || upload.pair.a.endpoint.open_connections() == 1).await;
+    compare(&upload);
 }
 
 #[tokio::test]

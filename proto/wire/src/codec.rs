@@ -174,7 +174,17 @@ pub trait Message: Sized {
 
     /// Encodes the message as a frame.
     fn to_frame(&self) -> Result<Bytes, CodecError> {
-        let (version, body) = format::encode(|| self.body());
+        self.to_frame_in(format::LATEST)
+    }
+
+    /// The same without the fields that are newer than the format version `newest`.
+    fn to_frame_in(&self, newest: u16) -> Result<Bytes, CodecError> {
+        let newest = newest.max(format::BASELINE);
+        let (mut version, mut body) = format::encode(|| self.body());
+        if version > newest {
+            version = format::header_version(newest);
+            body = format::in_version(newest, || self.body());
+        }
         let body = body?;
         let rest = body.len() + FRAME_HEADER - 4;
         let length = match u32::try_from(rest) {

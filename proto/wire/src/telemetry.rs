@@ -9,15 +9,17 @@ pub mod links;
 pub mod outside;
 mod party;
 pub mod siblings;
+mod spills;
 mod tap;
 
 pub use failure_reason::{FailureReason, is_response_timeout};
 pub use latency::LatencyHistogram;
 pub use party::ResponsibleParty;
+pub use spills::{LocalityBoundary, Spill, SpillCounts};
 pub use tap::{MAX_TAP_EVENTS, MAX_TAPS, TAP_LEASE, TapEvent, TapFilter, Taps};
 
 use crate::codec::at_most;
-use causeway_model::{ClusterId, MaybeKnown, ReasonCode, ServiceName, SpiffeId, WorkloadId};
+use causeway_model::{ClusterId, MaybeKnown, ReasonCode, ServiceName, Since, SpiffeId, WorkloadId};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -117,6 +119,13 @@ pub struct TrafficCounts {
     /// Requests that have not finished. They travel in [`details::PeerRow`].
     #[serde(skip)]
     pub waiting: WaitingRequests,
+    /// Requests that the application answered with 429 or `RESOURCE_EXHAUSTED`. They count in
+    /// `requests`, but not as failed.
+    #[serde(with = "Since::<5>")]
+    pub shed_requests: u64,
+    /// Requests and connections that left the caller's zone, if a client reports.
+    #[serde(with = "Since::<5>")]
+    pub spills: SpillCounts,
 }
 
 /// The requests that wait for their response at one moment.
@@ -156,6 +165,7 @@ impl TrafficCounts {
         for (total, more) in [
             (&mut self.requests, other.requests),
             (&mut self.failed_requests, other.failed_requests),
+            (&mut self.shed_requests, other.shed_requests),
             (&mut self.connections, other.connections),
             (&mut self.failed_connections, other.failed_connections),
             (&mut self.retries, other.retries),
@@ -166,6 +176,7 @@ impl TrafficCounts {
         }
         self.latency.add(&other.latency);
         self.waiting.add(other.waiting);
+        self.spills.add(&other.spills);
         for failure in &other.failures {
             self.add_failure(&failure.reason, failure.count, &failure.example);
         }
@@ -214,6 +225,9 @@ pub struct SidecarStatus {
     /// What is wrong now; at most [`MAX_PROBLEMS`].
     #[serde(deserialize_with = "at_most::<_, _, MAX_PROBLEMS>")]
     pub problems: Vec<SidecarProblem>,
+    /// Its open inbound connections, requests and UDP flows. `None` from earlier releases.
+    #[serde(with = "Since::<5>")]
+    pub open_calls: Option<u32>,
 }
 
 /// A QUIC connection to another sidecar.

@@ -3,7 +3,9 @@
 #![allow(clippy::unwrap_used, reason = "test code outside test functions")]
 
 use causeway_wire::codec::{from_slice, to_vec};
+use causeway_wire::telemetry::details::TrafficDetails;
 use causeway_wire::telemetry::links::LinkQuery;
+use causeway_wire::telemetry::siblings::RelayedReports;
 use causeway_wire::telemetry::{LatencyHistogram, TrafficCounts, TrafficReport};
 use causeway_wire::{Frame, Message};
 use proptest::collection::vec;
@@ -36,6 +38,14 @@ proptest! {
         prop_assert!(sum.latency.buckets().map(|(time, _)| time).is_sorted());
         prop_assert_eq!(counts.latency.percentile(99).is_some(), counts.latency.count() > 0);
         prop_assert_eq!(from_slice::<TrafficCounts>(&to_vec(&sum).unwrap()).unwrap(), sum);
+    }
+
+    #[test]
+    fn any_relayed_entries_can_be_read(
+        reports in vec(vec(prop_oneof![Just(0xffu8), 0u8..6], 0..8), 0..6),
+    ) {
+        let relayed = RelayedReports { reports };
+        prop_assert!(relayed.decode::<TrafficDetails>().count() <= relayed.reports.len());
     }
 
     #[test]

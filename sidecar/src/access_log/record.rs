@@ -54,6 +54,7 @@ impl AccessLogEntry {
             peer: self.peer(),
             peer_locality: self.peer().and(self.peer_locality.as_deref()),
             peer_description: self.peer().and(self.peer_description.as_deref()),
+            spill_reason: self.spill_reason,
         }
     }
 

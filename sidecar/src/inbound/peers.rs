@@ -2,7 +2,7 @@
 
 use super::InboundProxy;
 use crate::metrics::TrafficDirection;
-use crate::peer::{LocalClose, PeerConnection, TrustGuard, hello, valid_until};
+use crate::peer::{LocalClose, PeerConnection, TrustGuard, WireMeter, hello, valid_until};
 use crate::udp::discard_datagrams;
 use crate::wake_filter::poll_when_woken;
 use causeway_model::{ReasonCode, SpiffeId, SpiffeRole};
@@ -160,7 +160,8 @@ impl InboundProxy {
         let open = &self.metrics.direction(TrafficDirection::Inbound).peers;
         open.inc();
         tracing::debug!(%peer, identity = %peer.identity, "a peer connected");
-        let supervised = pin!(peer.supervise(&self.membership, endpoint, direct, None));
+        let meter = WireMeter::inbound(&self.metrics.traffic);
+        let supervised = pin!(peer.supervise(&self.membership, endpoint, direct, None, meter));
         let end = tokio::select! {
             end = poll_when_woken(supervised) => end,
             end = self.accept_streams(peer) => end,

@@ -302,7 +302,9 @@ fn peer_locality(peer: &StreamPeer, route: &OutboundRoute) -> Option<Arc<Localit
     };
     // the endpoints of another cluster may arrive after the connection is made
     if offer.endpoints.is_empty() {
-        return Some(Arc::new(locality));
+        return Some(Arc::clone(
+            peer.sidecar()?.cluster_locality.get_or_init(|| Arc::new(locality)),
+        ));
     }
     Some(Arc::clone(peer.sidecar()?.locality.get_or_init(|| Arc::new(locality))))
 }

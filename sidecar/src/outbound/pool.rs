@@ -12,7 +12,7 @@ use super::dial::{DialPlan, DialedPeer, EarlyUse, PeerConnector};
 use super::error::OutboundError;
 use crate::load_balancing::{LoadBalancers, ReceiveSnapshot};
 use crate::metrics::TrafficDirection;
-use crate::peer::{PeerConnection, PeerTarget};
+use crate::peer::{PeerConnection, PeerTarget, WireMeter};
 use causeway_balance::TrafficClass;
 use causeway_model::{ClusterId, ReasonCode};
 use causeway_runtime::InSpan;
@@ -410,6 +410,7 @@ impl PeerPool {
             &self.connector.endpoint,
             direct,
             Some(self.connector.idle_timeout),
+            WireMeter::outbound(&metrics.traffic),
         );
         let end = tokio::select! {
             end = supervised => end,

@@ -9,6 +9,8 @@ use causeway_wire::telemetry::{FailureReason, ObservedBy, ResponsibleParty};
 /// The gRPC statuses that report a fault of the server: `UNKNOWN`, `DEADLINE_EXCEEDED`,
 /// `UNIMPLEMENTED`, `INTERNAL`, `UNAVAILABLE` and `DATA_LOSS`.
 const GRPC_SERVER_ERRORS: [u8; 6] = [2, 4, 12, 13, 14, 15];
+const GRPC_RESOURCE_EXHAUSTED: u8 = 8;
+const HTTP_TOO_MANY_REQUESTS: u16 = 429;
 
 /// The reasons, other than close codes, with which a server's sidecar responds.
 const PEER_REFUSALS: [ReasonCode; 10] = [
@@ -24,7 +26,17 @@ const PEER_REFUSALS: [ReasonCode; 10] = [
     ReasonCode::UpstreamInvalid,
 ];
 
+/// Whether a response says that its sender has no capacity or quota for the request.
+pub fn is_shed_status(status: Option<u16>, grpc_status: Option<u8>) -> bool {
+    status == Some(HTTP_TOO_MANY_REQUESTS) || grpc_status == Some(GRPC_RESOURCE_EXHAUSTED)
+}
+
 impl TrafficRecord<'_> {
+    /// Whether the application shed the request. The same status from a sidecar is a failure.
+    pub fn is_shed(&self) -> bool {
+        is_shed_status(self.status, self.grpc_status) && self.failure().is_none()
+    }
+
     /// Why it failed, if it did, for a call whose usual response time is unknown.
     pub fn failure(&self) -> Option<FailureReason> {
         self.failure_given(ResponseTimes::default())
@@ -54,7 +66,7 @@ impl TrafficRecord<'_> {
         let refusal =
             self.peer_refusal.filter(|reason| is_refusal(*reason)).map(FailureReason::Mesh);
         let http = self.status.filter(|status| (500..600).contains(status));
-        let grpc = self.grpc_status.filter(|status| GRPC_SERVER_ERRORS.contains(status));
+        let grpc = self.grpc_status.filter(|status| is_grpc_server_error(*status));
         refusal.or(http.map(FailureReason::Http)).or(grpc.map(FailureReason::Grpc))
     }
 
@@ -88,4 +100,9 @@ impl TrafficRecord<'_> {
 fn is_refusal(reason: ReasonCode) -> bool {
     CloseCode::from_reason(reason).is_some_and(|code| code != CloseCode::Done)
         || PEER_REFUSALS.contains(&reason)
+}
+
+/// Whether the gRPC `status` reports a fault of the server.
+pub fn is_grpc_server_error(status: u8) -> bool {
+    GRPC_SERVER_ERRORS.contains(&status)
 }

@@ -41,6 +41,7 @@ impl CallGroup {
     /// Counts a request for the next report.
     pub(crate) fn count(&mut self, record: &TrafficRecord<'_>, failure: Option<FailureReason>) {
         self.counts.requests += 1;
+        self.counts.shed_requests += u64::from(record.is_shed());
         self.counts.retries += record.retries();
         self.counts.latency.record(record.service_time());
         if let Some(failure) = failure {
@@ -132,6 +133,7 @@ impl GroupTable {
             for ((side, by), groups) in KINDS.into_iter().zip(&mut *kinds) {
                 let is_crowded = is_crowded || groups.len() >= MAX_PER_DIRECTORY;
                 groups.retain(|name, group| {
+                    group.times.review(now);
                     if group.counts.requests > 0 {
                         let service = service.clone();
                         let counts = mem::take(&mut group.counts);

@@ -25,8 +25,11 @@ mod taps;
 mod tests;
 mod transfers;
 mod waiting;
+mod wire_transfers;
 
 pub use causeway_wire::telemetry::FailureReason;
+pub use failure::is_grpc_server_error;
+pub use failure::is_shed_status;
 pub use naming::{MetricsNaming, MetricsNamingError};
 pub use open::{CallerTraffic, OpenTraffic};
 pub use record::{MissingResponse, TrafficKind, TrafficParties, TrafficRecord};
@@ -34,3 +37,4 @@ pub use response_times::DEFAULT_PATIENCE;
 pub use sink::TrafficSink;
 pub use tables::{ClusterNameLookup, ObservingWorkload};
 pub use waiting::WaitingGuard;
+pub use wire_transfers::WireTransfer;

@@ -6,7 +6,7 @@ use crate::open::{CallerTraffic, LiveCounts};
 use crate::pair_slots::{LabeledPair, LabeledPairRef, PairEntry, PairPosition, PairSlots};
 use crate::record::{TrafficKind, TrafficParties, TrafficRecord, micros};
 use causeway_model::{Locality, ReasonCode};
-use causeway_wire::telemetry::FailureReason;
+use causeway_wire::telemetry::{FailureReason, Spill, SpillCounts};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -78,6 +78,8 @@ pub(crate) struct PairCounts {
     /// Accepted connections that failed later. Their reasons are a small, fixed set.
     pub(crate) broken: BTreeMap<FailureReason, u64>,
     pub(crate) retries: u64,
+    pub(crate) shed: u64,
+    pub(crate) spills: SpillCounts,
     pub(crate) response_time: BucketCounts,
     pub(crate) live: Arc<LiveCounts>,
     /// The first expiry check since its last use.
@@ -88,8 +90,18 @@ impl PairEntry for PairCounts {
     const LIMIT: usize = MAX_LABELED_PAIRS;
 
     fn new(key: LabeledPair, _: PairPosition) -> Self {
-        let (outcomes, broken, response_time, live) = Default::default();
-        Self { key, outcomes, broken, retries: 0, response_time, live, idle_since: None }
+        let (outcomes, broken, spills, response_time, live) = Default::default();
+        Self {
+            key,
+            outcomes,
+            broken,
+            retries: 0,
+            shed: 0,
+            spills,
+            response_time,
+            live,
+            idle_since: None,
+        }
     }
 
     fn key(&self) -> &LabeledPair {
@@ -159,26 +171,42 @@ impl PairTable {
     }
 
     /// Counts an accepted connection, and returns the counters for its bytes.
-    pub(crate) fn open(&mut self, parties: &TrafficParties<'_>) -> Arc<LiveCounts> {
+    pub(crate) fn open(
+        &mut self,
+        parties: &TrafficParties<'_>,
+        spill: Option<Spill>,
+    ) -> Arc<LiveCounts> {
         let pair = self.pairs.get(detailed_key(parties));
         pair.idle_since = None;
         if parties.kind == TrafficKind::Connection {
             pair.count(TrafficOutcome::default(), &mut self.outcomes);
         }
+        if let Some(spill) = spill {
+            pair.spills.record(spill, 1);
+        }
         Arc::clone(&pair.live)
     }
 
     /// Counts what [`Self::open`] has not.
-    pub(crate) fn record(&mut self, record: &TrafficRecord<'_>, failure: Option<FailureReason>) {
+    pub(crate) fn record(
+        &mut self,
+        record: &TrafficRecord<'_>,
+        failure: Option<FailureReason>,
+        spill: Option<Spill>,
+    ) {
         self.end(record);
         let pair = self.pairs.get(detailed_key(&record.parties));
         pair.idle_since = None;
         pair.retries += record.retries();
+        if let Some(spill) = spill {
+            pair.spills.record(spill, 1);
+        }
         pair.live.add_bytes(record.uncounted_bytes());
         let outcome = TrafficOutcome { failure, ..TrafficOutcome::default() };
         match record.parties.kind {
             TrafficKind::Request => {
                 pair.response_time.record(&RESPONSE_SECONDS, micros(record.latency()));
+                pair.shed += u64::from(record.is_shed());
                 let status = record.status;
                 let grpc_status = record.grpc_status;
                 let outcome = TrafficOutcome { status, grpc_status, ..outcome };

@@ -2,10 +2,10 @@
 
 use crate::open::CallerTraffic;
 use causeway_model::{
-    ClusterId, Locality, Protocol, ReasonCode, ServiceName, SpiffeId, WorkloadId,
+    ClusterId, Locality, Protocol, ReasonCode, ServiceName, SpiffeId, SpillReason, WorkloadId,
 };
 use causeway_wire::data::WorkloadDescription;
-use causeway_wire::telemetry::{FailureReason, ObservedBy};
+use causeway_wire::telemetry::{FailureReason, LocalityBoundary, ObservedBy, Spill};
 use std::time::Duration;
 
 /// What a record describes.
@@ -43,6 +43,8 @@ pub struct TrafficParties<'a> {
     pub peer_locality: Option<&'a Locality>,
     /// What the other sidecar says about its workload.
     pub peer_description: Option<&'a WorkloadDescription>,
+    /// Why a client chose no nearer endpoint. It has no meaning within a zone.
+    pub spill_reason: SpillReason,
 }
 
 impl<'a> TrafficParties<'a> {
@@ -62,6 +64,15 @@ impl<'a> TrafficParties<'a> {
     /// Whether the other side has a sidecar in the same cluster.
     pub(crate) fn is_within_cluster(&self) -> bool {
         self.caller.zip(self.server).is_some_and(|(a, b)| a.trust_domain() == b.trust_domain())
+    }
+
+    /// Set if this sidecar, which runs `here`, sent the call to another zone.
+    pub(crate) fn spill(&self, here: &Locality) -> Option<Spill> {
+        if self.side == ObservedBy::Server {
+            return None;
+        }
+        let boundary = LocalityBoundary::between(here, self.peer_locality?)?;
+        Some(Spill { boundary, reason: self.spill_reason })
     }
 
     /// The service, unless the caller made up its name.
@@ -154,6 +165,15 @@ impl TrafficRecord<'_> {
         match self.parties.kind {
             TrafficKind::UnusedAttempt => 1,
             _ => self.attempts.saturating_sub(1).into(),
+        }
+    }
+
+    /// Its spill, unless that was counted when the connection opened.
+    pub(crate) fn uncounted_spill(&self, here: &Locality) -> Option<Spill> {
+        match self.parties.kind {
+            TrafficKind::UnusedAttempt => None,
+            TrafficKind::Connection if self.was_opened => None,
+            TrafficKind::Connection | TrafficKind::Request => self.parties.spill(here),
         }
     }
 

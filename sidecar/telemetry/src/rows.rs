@@ -6,7 +6,7 @@ use crate::waiting;
 use causeway_model::{ClusterId, Protocol, ServiceName, SpiffeId, WorkloadId};
 use causeway_wire::telemetry::details::PeerRow;
 use causeway_wire::telemetry::{
-    FailureReason, MAX_ROWS, ObservedBy, TrafficCounts, TrafficKey, TrafficRow,
+    FailureReason, MAX_ROWS, ObservedBy, Spill, TrafficCounts, TrafficKey, TrafficRow,
 };
 use rustc_hash::{FxBuildHasher, FxHashMap};
 use std::hash::BuildHasher;
@@ -112,23 +112,39 @@ impl RowTable {
     }
 
     /// Counts an accepted connection, and returns the counters for its bytes.
-    pub(crate) fn open(&mut self, parties: &TrafficParties<'_>) -> Option<Arc<LiveCounts>> {
+    pub(crate) fn open(
+        &mut self,
+        parties: &TrafficParties<'_>,
+        spill: Option<Spill>,
+    ) -> Option<Arc<LiveCounts>> {
         let row = self.get(parties)?;
         row.counts.connections += u64::from(parties.kind == TrafficKind::Connection);
+        if let Some(spill) = spill {
+            row.counts.spills.record(spill, 1);
+        }
         Some(Arc::clone(&row.live))
     }
 
     /// Counts what [`Self::open`] has not.
-    pub(crate) fn record(&mut self, record: &TrafficRecord<'_>, failure: Option<FailureReason>) {
+    pub(crate) fn record(
+        &mut self,
+        record: &TrafficRecord<'_>,
+        failure: Option<FailureReason>,
+        spill: Option<Spill>,
+    ) {
         let Some(PendingRow { counts, .. }) = self.get(&record.parties) else { return };
         let [to_server, to_client] = record.uncounted_bytes();
         counts.bytes_to_server += to_server;
         counts.bytes_to_client += to_client;
         counts.retries += record.retries();
+        if let Some(spill) = spill {
+            counts.spills.record(spill, 1);
+        }
         match record.parties.kind {
             TrafficKind::Request => {
                 counts.requests += 1;
                 counts.failed_requests += u64::from(failure.is_some());
+                counts.shed_requests += u64::from(record.is_shed());
                 counts.latency.record(record.service_time());
             }
             TrafficKind::Connection

@@ -8,6 +8,7 @@ use crate::record::{TrafficKind, TrafficParties, TrafficRecord};
 use crate::status::DataPathStatus;
 use crate::tables::{ObservingWorkload, SharedTables, TrafficTables};
 use crate::waiting::WaitingGuard;
+use crate::wire_transfers::WireTransfer;
 use causeway_model::ReasonCode;
 use causeway_runtime::Metrics;
 use causeway_wire::data::WorkloadDescription;
@@ -75,11 +76,15 @@ impl TrafficSink {
     pub fn open(&self, parties: &TrafficParties<'_>) -> OpenTraffic {
         let TrafficTables { local, pairs, transfers, rows, .. } = &mut *self.0.tables.lock();
         let here = local.as_ref().map(|local| &local.locality);
+        let spill = match parties.kind {
+            TrafficKind::Connection => here.and_then(|here| parties.spill(here)),
+            TrafficKind::Request | TrafficKind::UnusedAttempt => None,
+        };
         self.0.signal.raise();
         OpenTraffic {
-            pair: pairs.open(parties),
+            pair: pairs.open(parties, spill),
             transfer: here.and_then(|here| transfers.with(here, parties, Arc::clone)),
-            row: rows.open(parties),
+            row: rows.open(parties, spill),
             signal: Arc::clone(&self.0.signal),
         }
     }
@@ -90,7 +95,8 @@ impl TrafficSink {
         let TrafficTables { pairs, rows, groups, waits, .. } = &mut *self.0.tables.lock();
         let usual = groups.usual_times(record);
         let overdue_after = if is_sent { usual.overdue_after() } else { None };
-        let counted_in = [Some(pairs.open(&record.parties)), rows.open(&record.parties)];
+        let counted_in =
+            [Some(pairs.open(&record.parties, None)), rows.open(&record.parties, None)];
         *waits += 1;
         self.0.signal.raise();
         WaitingGuard::new((start, *waits), overdue_after.map(|after| start + after), counted_in)
@@ -108,8 +114,9 @@ impl TrafficSink {
         } else {
             record
         };
-        pairs.record(record, failure);
-        rows.record(record, failure);
+        let spill = local.as_ref().and_then(|local| record.uncounted_spill(&local.locality));
+        pairs.record(record, failure, spill);
+        rows.record(record, failure, spill);
         if let Some(local) = local {
             let bytes = record.uncounted_bytes();
             transfers.with(&local.locality, &record.parties, |counts| counts.add_bytes(bytes));
@@ -125,6 +132,16 @@ impl TrafficSink {
     pub fn record_mirror(&self, record: &TrafficRecord<'_>) -> Option<FailureReason> {
         self.0.tables.lock().pairs.end(record);
         record.failure()
+    }
+
+    /// Counts the packets exchanged with a sidecar, if it runs in another zone.
+    pub fn count_wire_bytes(&self, transfer: &WireTransfer<'_>) {
+        let TrafficTables { local, wire, .. } = &mut *self.0.tables.lock();
+        if let Some(local) = local
+            && wire.add(&local.identity, &local.locality, transfer)
+        {
+            self.0.signal.raise();
+        }
     }
 
     /// Counts connections that leave the mesh.
@@ -146,8 +163,12 @@ impl TrafficSink {
         let Some(group) = groups.of_call(record) else { return record.failure() };
         let failure = record.failure_given(group.times);
         let parties = &record.parties;
-        if failure.is_none() && record.response_time.is_some() {
-            group.times.record(record.service_time());
+        match failure {
+            None if record.response_time.is_some() && !record.is_shed() => {
+                group.times.record(record.service_time());
+            }
+            Some(failure) if failure.is_response_timeout() => group.times.record_timeout(),
+            _ => {}
         }
         let is_reporter = parties.side == ObservedBy::Client || !parties.is_within_cluster();
         if parties.kind == TrafficKind::Request && is_reporter {
@@ -225,7 +246,9 @@ impl TrafficSink {
             // they are reported for as long as they wait
             self.0.signal.raise();
         }
-        TrafficDetails { peers, groups: tables.groups.take(now) }
+        let TrafficTables { local, groups, wire, .. } = &mut *tables;
+        let transfers = local.as_ref().and_then(|local| wire.take(&local.locality));
+        TrafficDetails { peers, groups: groups.take(now), transfers }
     }
 
     /// Whether there are unreported connections that leave the mesh. Another report is due then.

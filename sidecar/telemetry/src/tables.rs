@@ -5,6 +5,7 @@ use crate::pairs::PairTable;
 use crate::rows::RowTable;
 use crate::taps::TapBuffer;
 use crate::transfers::TransferTable;
+use crate::wire_transfers::WireTransferTable;
 use causeway_model::{ClusterName, Locality, SpiffeId, TrustDomain};
 use causeway_wire::data::WorkloadDescription;
 use causeway_wire::telemetry::outside::{OutsideCounts, OutsideHost};
@@ -33,6 +34,7 @@ pub(crate) struct TrafficTables {
     pub(crate) local: Option<Arc<ObservingWorkload>>,
     pub(crate) pairs: PairTable,
     pub(crate) transfers: TransferTable,
+    pub(crate) wire: WireTransferTable,
     pub(crate) rows: RowTable,
     pub(crate) groups: GroupTable,
     /// The number of requests that have been counted as waiting.

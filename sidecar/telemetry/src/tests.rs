@@ -1,8 +1,10 @@
 //! Tests of the sink through its public interface.
 
 mod callers;
+mod due_times;
 mod failures;
 mod groups;
+mod load;
 mod metrics;
 mod reports;
 
@@ -10,7 +12,7 @@ use crate::{
     MetricsNaming, ObservingWorkload, TrafficKind, TrafficParties, TrafficRecord, TrafficSink,
 };
 use causeway_model::{
-    ClusterId, Locality, Protocol, ReasonCode, ServiceName, SpiffeId, WorkloadId,
+    ClusterId, Locality, Protocol, ReasonCode, ServiceName, SpiffeId, SpillReason, WorkloadId,
 };
 use causeway_runtime::Metrics;
 use causeway_wire::telemetry::ObservedBy;
@@ -56,6 +58,7 @@ impl ExampleCall {
             peer: Some((ClusterId::new(8).unwrap(), WorkloadId(1))),
             peer_locality: Some(&self.there),
             peer_description: None,
+            spill_reason: SpillReason::Load,
         };
         TrafficRecord {
             parties,

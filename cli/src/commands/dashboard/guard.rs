@@ -10,7 +10,7 @@ use data_encoding::HEXLOWER;
 use subtle::ConstantTimeEq;
 
 /// The routes below `/v1/` that the dashboard may read.
-const READABLE_ROUTES: [&str; 17] = [
+const READABLE_ROUTES: [&str; 18] = [
     "access",
     "audit",
     "ca",
@@ -21,6 +21,7 @@ const READABLE_ROUTES: [&str; 17] = [
     "federation",
     "gateways",
     "links",
+    "locality",
     "resources",
     "revocations",
     "services",

@@ -7,6 +7,8 @@ use causeway_wire::telemetry::ResponsibleParty;
 
 /// Traffic with a lower share of successes is failing.
 const MIN_SUCCESS_RATIO: f64 = 0.99;
+/// Traffic is shedding from this share of shed requests.
+const MIN_SHED_RATIO: f64 = 0.01;
 /// Traffic is slow if at least two requests, and one in this many, are.
 const SLOW_ONE_IN: u64 = 500;
 /// It is also slow if its median is this many milliseconds.
@@ -27,6 +29,8 @@ pub(in crate::commands) enum TrafficState {
     Failing,
     #[display("overdue")]
     Overdue,
+    #[display("shedding")]
+    Shedding,
     #[display("slow")]
     Slow,
     #[display("client-errors")]
@@ -51,6 +55,7 @@ impl TrafficState {
             (true, true) => Self::FailingAndSlow,
             (true, false) => Self::Failing,
             _ if traffic.overdue_requests > 0 => Self::Overdue,
+            _ if shed_ratio(traffic) >= MIN_SHED_RATIO => Self::Shedding,
             (false, true) => Self::Slow,
             _ if success < MIN_SUCCESS_RATIO => Self::ClientErrors,
             _ if traffic.success_ratio.is_some() => Self::Ok,
@@ -71,7 +76,7 @@ impl TrafficState {
     pub(in crate::commands) fn tone(self) -> Tone {
         match self {
             Self::Unreachable | Self::FailingAndSlow | Self::Failing | Self::Overdue => Tone::Bad,
-            Self::Slow | Self::ClientErrors | Self::NoEndpoints => Tone::Warning,
+            Self::Shedding | Self::Slow | Self::ClientErrors | Self::NoEndpoints => Tone::Warning,
             Self::Ok | Self::Waiting | Self::Idle => Tone::Plain,
         }
     }
@@ -107,6 +112,20 @@ pub(in crate::commands) fn figures(traffic: &TrafficSummary, state: TrafficState
         optional(traffic.p99_ms.map(latency)),
         state.to_string(),
     ]
+}
+
+fn shed_ratio(traffic: &TrafficSummary) -> f64 {
+    traffic.shed_requests as f64 / traffic.requests.max(1) as f64
+}
+
+/// The share of shed requests, or nothing without any.
+pub(super) fn shed(traffic: &TrafficSummary) -> String {
+    optional((traffic.shed_requests > 0).then(|| share(shed_ratio(traffic))))
+}
+
+/// Formats a share that is known to be above zero.
+pub(super) fn share(ratio: f64) -> String {
+    if ratio < 0.001 { "<0.1%".to_owned() } else { percent(ratio) }
 }
 
 /// Requests and connections per second.
@@ -171,6 +190,20 @@ mod tests {
         assert_eq!([state(0.99, 1), state(0.989, 1)], ["ok", "failing"]);
         assert_eq!([state(1.0, 2), state(0.9, 10)], ["slow", "failing,slow"]);
         assert_eq!(TrafficState::of(&TrafficSummary::default()), TrafficState::Idle);
+    }
+
+    #[test]
+    fn a_service_that_sheds_is_not_ok() {
+        let cells = |shed_requests| {
+            let traffic = TrafficSummary {
+                requests: 10_000,
+                shed_requests,
+                success_ratio: Some(1.0),
+                ..Default::default()
+            };
+            format!("{} {}", TrafficState::of(&traffic), shed(&traffic))
+        };
+        assert_eq!([0, 1, 100].map(cells), ["ok ", "ok <0.1%", "shedding 1.0%"]);
     }
 
     #[test]

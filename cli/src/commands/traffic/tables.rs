@@ -1,6 +1,6 @@
 //! Tables of services and of the calls between them.
 
-use super::cells::{FIGURES, TrafficState, figures, latency, scaled};
+use super::cells::{FIGURES, TrafficState, figures, latency, scaled, shed};
 use crate::output::{TextTable, duration, optional};
 use causeway_api::stats::{
     EdgeStats, RequestGroupStats, ServiceStats, StatsResponse, TrafficSummary,
@@ -13,7 +13,7 @@ const MAX_LISTED_CLUSTERS: usize = 8;
 
 /// A table with these columns, followed by those of the traffic.
 pub(in crate::commands) fn with_columns(first: &[&'static str]) -> TextTable {
-    let last = ["BYTES", "FAILURE", "PARTY", "WAITING", "OLDEST"];
+    let last = ["BYTES", "FAILURE", "PARTY", "WAITING", "OLDEST", "SHED"];
     TextTable::with_header(first.iter().copied().chain(FIGURES).chain(last))
 }
 
@@ -32,6 +32,7 @@ pub(in crate::commands) fn add_row(
         party,
         optional(Some(traffic.waiting_requests).filter(|count| *count > 0)),
         optional(traffic.oldest_waiting_ms.map(|ms| latency(ms as f64))),
+        shed(traffic),
     ];
     table.add_with_tone(state.tone(), first.into_iter().chain(figures(traffic, state)).chain(last));
 }

@@ -1,7 +1,8 @@
 //! Applies the traffic rules to every service whose totals leave room for a problem.
 
 use super::service_traffic::{LATEST_SECS, ServiceTraffic, TRIAL_SECS, WINDOW_SECS, calls, failed};
-use super::{failures, hangs, latency};
+use super::{failures, hangs, latency, overload};
+use crate::traffic::locality::TransferSums;
 use crate::traffic::{self, ClusterDirectory, OfferIndex, ServiceTotals};
 use causeway_api::diagnosis::DiagnosedCause;
 use causeway_api::stats::{EdgeStats, EndpointTraffic, ServiceStats, TrafficPoint};
@@ -30,6 +31,7 @@ pub(super) fn examine(state: &GatewayState, totals: &ServiceTotals) -> TrafficFi
     let hanging = hanging(state);
     let is_suspect = |stats: &&ServiceStats| {
         failures::is_suspect(&stats.traffic)
+            || overload::is_shedding(&stats.traffic)
             || latency::is_suspect(stats)
             || hanging.contains(&stats.service)
     };
@@ -40,7 +42,10 @@ pub(super) fn examine(state: &GatewayState, totals: &ServiceTotals) -> TrafficFi
     });
     let suspects: Vec<_> = services.iter().filter(is_suspect).collect();
     let mut examiner = SuspectExaminer::new(state, &names, &edges);
-    let causes = examiner.examine_all(&suspects);
+    let mut causes = examiner.examine_all(&suspects);
+    let own = state.replica.node.cluster().name.as_str();
+    let sent = || TransferSums::read(&state.telemetry, WINDOW_SECS, None).by_namespace();
+    causes.extend(overload::spilled_calls(totals.edges(), own, sent));
     let mut gaps = totals.gaps(&state.telemetry);
     gaps.extend(examiner.gap());
     let named: HashSet<_> = causes.iter().flat_map(|cause| &cause.location.service).collect();
@@ -156,6 +161,7 @@ impl<'a> SuspectExaminer<'a> {
 fn apply_rules(service: &ServiceTraffic<'_>) -> Vec<DiagnosedCause> {
     let mut causes = failures::causes(service);
     causes.extend(hangs::causes(service));
+    causes.extend(overload::shedding(service));
     if !failures::is_timing_out(&service.stats.traffic) {
         causes.extend(latency::causes(service));
     }

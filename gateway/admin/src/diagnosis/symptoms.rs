@@ -208,6 +208,9 @@ fn explains(
             FailingEndpoint | UnreachableService | FailingService | SlowService | CancelledCalls,
         )
         | (UnreachableService | SlowEndpoint, SlowService)
+        | (LostSidecar | WrongLocalPort | NoEndpoints | UnreachableService, SpilledCalls)
+        | (FailingEndpoint | FailingService | SheddingService, SpilledCalls)
+        | (SlowEndpoint | SlowService, SpilledCalls)
         | (CancelledCalls, InvalidRequests)
         | (UnreachableService | FailingService | SlowEndpoint, CancelledCalls) => is_same_service,
         _ => false,

@@ -1,7 +1,7 @@
 //! Tests of the rules' thresholds and of the ranking.
 
 use super::service_traffic::ServiceTraffic;
-use super::{FirstNoticed, failures, latency, ranking};
+use super::{FirstNoticed, failures, latency, overload, ranking};
 use crate::health_checks::Reason;
 use crate::health_checks::findings::{cause, location};
 use causeway_api::LocationKind;
@@ -80,7 +80,11 @@ impl TrafficCase {
             recent: self.recent.clone(),
             now: NOW,
         };
-        failures::causes(&service).into_iter().chain(latency::causes(&service)).collect()
+        failures::causes(&service)
+            .into_iter()
+            .chain(latency::causes(&service))
+            .chain(overload::shedding(&service))
+            .collect()
     }
 
     fn named(&self, traffic: TrafficSummary) -> Vec<String> {
@@ -99,6 +103,18 @@ fn rare_failures_count_only_if_one_caller_has_many() {
         vec![edge("job.shop", failing(5, 5, "denied")), edge("web.shop", taking(995, 1.0))];
     let causes = case.causes(failing(1000, 5, "denied"));
     assert_eq!((&*causes[0].reason, causes[0].severity.as_str()), ("denied-by-policy", "warning"));
+    assert_eq!(causes[0].affected, ["job.shop in iad"]);
+}
+
+#[test]
+fn shedding_is_a_warning_that_names_its_callers() {
+    let shed = |requests, shed_requests| TrafficSummary { shed_requests, ..taking(requests, 1.0) };
+    let callers = vec![edge("job.shop", shed(301, 301)), edge("web.shop", shed(100, 0))];
+    let case = TrafficCase { callers, ..TrafficCase::default() };
+    assert!(case.named(shed(2, 2)).is_empty());
+    assert!(case.named(shed(1000, 9)).is_empty());
+    let causes = case.causes(shed(401, 301));
+    assert_eq!((&*causes[0].reason, causes[0].severity.as_str()), ("shedding-service", "warning"));
     assert_eq!(causes[0].affected, ["job.shop in iad"]);
 }
 

@@ -1,11 +1,14 @@
-//! `/v1/stats`, `/v1/edges` and `/v1/sidecars`: traffic statistics and the condition of sidecars.
+//! `/v1/stats`, `/v1/edges`, `/v1/locality` and `/v1/sidecars`: traffic statistics and the
+//! condition of sidecars.
 
 use crate::error::ApiError;
 use crate::extract::{PathParam, QueryParams, parse_field, parse_optional_field};
 use crate::name_check::NameKind;
+use crate::traffic::locality::{TransferSums, spills};
 use crate::traffic::{self, ClusterDirectory, OfferIndex, ServiceTotals};
 use axum::Json;
 use axum::extract::State;
+use causeway_api::locality::{LocalityQuery, LocalityResponse};
 use causeway_api::sidecars::SidecarInfo;
 use causeway_api::stats::{EdgeStats, EdgesResponse, ServiceActivity, StatsQuery, StatsResponse};
 use causeway_gateway_state::telemetry::TelemetryState;
@@ -20,6 +23,8 @@ use std::time::Duration;
 const PATIENCE: Duration = Duration::from_millis(900);
 /// An edge with a lower share of successes is kept before busier ones.
 const MIN_SUCCESS_RATIO: f64 = 0.995;
+/// Maximum number of spills, and of transfers, in a [`LocalityResponse`].
+const MAX_LOCALITY_ROWS: usize = 2000;
 
 /// A checked [`StatsQuery`].
 struct StatsSelection {
@@ -146,6 +151,7 @@ fn activity(
         endpoints: traffic::endpoints(state, &names, service, window),
         routes: traffic::groups(telemetry, service, GroupedBy::Route, window),
         paths: traffic::groups(telemetry, service, GroupedBy::Path, window),
+        spills: spills(&names, totals.edges(), |name| name == service),
         history,
         recent,
         gaps,
@@ -179,6 +185,7 @@ fn select_edges(state: &GatewayState, selection: &StatsSelection, limit: usize) 
     if omitted > 0 {
         edges.sort_by_cached_key(|EdgeStats { traffic, .. }| {
             let is_failing = traffic.overdue_requests > 0
+                || traffic.shed_requests > traffic.requests / 100
                 || traffic.success_ratio.is_some_and(|ratio| ratio < MIN_SUCCESS_RATIO);
             Reverse((is_failing, traffic.requests.saturating_add(traffic.connections)))
         });
@@ -188,6 +195,39 @@ fn select_edges(state: &GatewayState, selection: &StatsSelection, limit: usize) 
     traffic::add_caller_services(&mut edges, &offers);
     let gaps = traffic::series_gaps(&state.telemetry, selection.window);
     EdgesResponse { window_seconds: sums.seconds, edges, omitted, gaps }
+}
+
+pub(super) async fn locality(
+    State(state): State<GatewayState>,
+    QueryParams(query): QueryParams<LocalityQuery>,
+) -> Result<Json<LocalityResponse>, ApiError> {
+    let LocalityQuery { window, namespace } = query;
+    let query = StatsQuery { window, namespace, ..StatsQuery::default() };
+    let selection = StatsSelection::parse(&state, query)?;
+    Ok(Json(traffic::compute(&state, move |state| select_locality(state, &selection)).await))
+}
+
+fn select_locality(state: &GatewayState, selection: &StatsSelection) -> LocalityResponse {
+    let sums = state.telemetry.edges(selection.window);
+    let names = ClusterDirectory::new(&state.replica);
+    let bytes =
+        TransferSums::read(&state.telemetry, selection.window, selection.namespace.as_ref());
+    let mut response = LocalityResponse {
+        window_seconds: sums.seconds,
+        spills: spills(&names, &sums, |service| selection.selects(service)),
+        namespaces: bytes.by_namespace(),
+        transfers: bytes.into_rows(),
+        gaps: traffic::series_gaps(&state.telemetry, selection.window),
+    };
+    if response.spills.len().max(response.transfers.len()) > MAX_LOCALITY_ROWS {
+        response.spills.truncate(MAX_LOCALITY_ROWS);
+        response.transfers.truncate(MAX_LOCALITY_ROWS);
+        response.gaps.push(format!(
+            "only the {MAX_LOCALITY_ROWS} largest rows are listed, but the totals of namespaces \
+             are complete: select a namespace for more"
+        ));
+    }
+    response
 }
 
 pub(super) async fn sidecars(State(state): State<GatewayState>) -> Json<Vec<SidecarInfo>> {

@@ -78,10 +78,14 @@ reasons! {
     FailingService = "failing-service", Application, "returns errors";
     DeniedByPolicy = "denied-by-policy", Policy, "denies callers by policy";
     LimitedByRoute = "limited-by-route", Policy, "refuses calls because of a route or limit";
+    SheddingService = "shedding-service", Application, "sheds requests";
     SlowEndpoint = "slow-endpoint", Application, "is slower than the other endpoints";
     SlowService = "slow-service", Application, "responds slowly";
+    SpilledCalls = "spilled-calls", Application, "loses calls to other zones or regions";
     CancelledCalls = "cancelled-calls", Client, "has callers that give up too early";
     InvalidRequests = "invalid-requests", Client, "has callers that send invalid requests";
+    ImpededEvacuation = "impeded-evacuation", Application,
+        "fails or is overloaded where an evacuation moves its calls";
     RegistryLag = "registry-lag", Mesh, "has a replica that is behind";
     ServiceConflict = "service-conflict", Policy, "excludes conflicting service definitions";
     ImportLimit = "import-limit", Mesh, "offers more services than can be imported";

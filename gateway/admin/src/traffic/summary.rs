@@ -34,6 +34,7 @@ pub(super) fn summarize<'a>(
     TrafficSummary {
         requests: all.requests,
         failed_requests: all.failed_requests,
+        shed_requests: all.shed_requests.min(all.requests),
         connections: all.connections,
         failed_connections: all.failed_connections,
         retries: all.retries,

@@ -27,7 +27,6 @@ use backlog::{QueuedStatistics, StatisticsBacklog};
 use causeway_catalog::Catalog;
 use causeway_model::{ServiceName, SpiffeId, WorkloadId};
 use causeway_stats::{EdgeKey, FINE_STEP, LoggedEvent, OutsideLog, Reporter, TapLog, TrafficStore};
-use causeway_wire::codec::from_slice;
 use causeway_wire::telemetry::details::TrafficDetails;
 use causeway_wire::telemetry::outside::{OutsideReport, RelayedOutside};
 use causeway_wire::telemetry::siblings::{AttributedReport, RelayedDetails, RelayedReports};
@@ -36,6 +35,7 @@ use causeway_wire::telemetry::{
 };
 use link_queries::LinkQueries;
 use parking_lot::{Mutex, MutexGuard};
+use serde::de::DeserializeOwned;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -190,9 +190,7 @@ impl TelemetryState {
 
     /// Adds those that a sibling has passed on.
     pub fn handle_relayed_outside(&self, RelayedOutside(relayed): &RelayedOutside) {
-        for AttributedReport { identity, report, .. } in
-            relayed.reports.iter().flat_map(|bytes| from_slice(bytes))
-        {
+        for AttributedReport { identity, report, .. } in relayed.decode().flatten() {
             self.outside().add(self.now(), &identity, &report);
         }
     }
@@ -234,24 +232,10 @@ impl TelemetryState {
             QueuedStatistics::Rows(received) => self.accept_report(*received),
             QueuedStatistics::Details(received) => self.accept_details(received),
             QueuedStatistics::RelayedRows(relayed) => {
-                let reports = relayed.reports.iter().filter_map(|encoded| {
-                    from_slice(encoded)
-                        .inspect_err(|error| {
-                            tracing::debug!(%error, "dropped a relayed report");
-                        })
-                        .ok()
-                });
-                reports.for_each(|report| self.add(report));
+                readable(&relayed).for_each(|report| self.add(report));
             }
             QueuedStatistics::RelayedDetails(relayed) => {
-                let reports = relayed.reports.iter().filter_map(|encoded| {
-                    from_slice(encoded)
-                        .inspect_err(|error| {
-                            tracing::debug!(%error, "dropped a relayed report");
-                        })
-                        .ok()
-                });
-                reports.for_each(|details| self.add_details(&details));
+                readable(&relayed).for_each(|details| self.add_details(&details));
             }
         };
         self.backlog.run(add).await;
@@ -359,6 +343,14 @@ impl TelemetryState {
         let reporter = Reporter { workload: details.workload, identity: &details.identity };
         self.store().add_details(self.now(), reporter, &details.report);
     }
+}
+
+fn readable<R: DeserializeOwned>(
+    relayed: &RelayedReports,
+) -> impl Iterator<Item = AttributedReport<R>> {
+    relayed.decode().filter_map(|report| {
+        report.inspect_err(|error| tracing::debug!(%error, "dropped a relayed report")).ok()
+    })
 }
 
 #[cfg(test)]

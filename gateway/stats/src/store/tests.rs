@@ -134,7 +134,7 @@ fn waiting_requests_are_added_over_reporters_but_not_over_time() {
     let identity = identity("web");
     let waiting = WaitingRequests { count: 3, overdue: 1, oldest_ms: 7000 };
     let peer = PeerRow { key: client_row("pay.shop", 0).key, waiting, host: String::new() };
-    let details = TrafficDetails { peers: vec![peer], groups: Vec::new() };
+    let details = TrafficDetails { peers: vec![peer], ..TrafficDetails::default() };
     for second in 0..6 {
         let reporter = Reporter { workload: WorkloadId(second % 2), identity: &identity };
         store.add_details(START + second, reporter, &details);
@@ -200,4 +200,34 @@ fn ten_thousand_services_with_three_callers_each_have_room_and_their_own_history
         let history = store.history(&row.key.service, &span);
         assert_eq!(history[&START].requests, 3 * row.counts.requests);
     }
+}
+
+#[test]
+fn transfers_are_kept_by_caller_and_server_for_an_hour() {
+    use causeway_model::Locality;
+    use causeway_wire::telemetry::details::TransferRow;
+
+    let in_zone = |zone: &str| Locality { region: "east".into(), zone: zone.into() };
+    let identity = "spiffe://iad.mesh/ns/shop/sa/web".parse().unwrap();
+    let reporter = Reporter { workload: WorkloadId(1), identity: &identity };
+    let peers = [(ObservedBy::Client, "1"), (ObservedBy::Client, "2"), (ObservedBy::Server, "2")];
+    let rows = peers.map(|(side, zone)| TransferRow {
+        side,
+        peer_namespace: "bank".parse().ok(),
+        peer_locality: in_zone(zone),
+        sent: 1,
+        received: 10,
+    });
+    let transfers = Some(TransferReport { locality: in_zone("1"), rows: rows.into() });
+    let details = TrafficDetails { transfers, ..TrafficDetails::default() };
+    let mut store = TrafficStore::new(ClusterId::new(1).unwrap(), 0);
+    store.add_details(10, reporter, &details);
+    store.add_details(100, reporter, &details);
+    let sums = store.transfers(&store.span(3600, 110)).into_iter().map(|(key, counts)| {
+        let caller = key.caller.namespace.unwrap();
+        format!("{caller} {} {}", key.caller.locality, counts.bytes_to_server)
+    });
+    assert_eq!(sums.collect::<Vec<_>>(), ["bank east/2 20", "shop east/1 2"]);
+    store.expire(4000);
+    assert!(store.transfers.is_empty() && store.transfers_by_owner.is_empty());
 }

@@ -7,6 +7,7 @@
 
 use super::path_quality::{LossMonitor, PacketCounts, suits_large_packets};
 use super::stripe_sender::StripeSender;
+use super::wire_bytes::WireBytes;
 use super::{FlowControl, varint};
 use crate::connection::{close, exporter, peer_identity};
 use crate::endpoint::{LargePacketEndpoint, OverlayEndpoint};
@@ -51,6 +52,10 @@ pub(super) struct StripeConnections {
     pub(super) receiving: Option<Connection>,
     /// Takes the peer's replies during a setup.
     replies: Option<mpsc::Sender<DataMessage>>,
+    /// The main connection's datagram size at the latest setup.
+    datagram_size: u16,
+    /// The packets of earlier stripe connections.
+    released: WireBytes,
 }
 
 impl StripeConnections {
@@ -60,15 +65,39 @@ impl StripeConnections {
     }
 
     pub(super) fn on_end(&mut self) {
+        if let Some(connection) = &self.receiving {
+            close(connection, CloseCode::Done, "no more stripes");
+        }
+        self.release_receiving();
+    }
+
+    fn release_receiving(&mut self) {
         if let Some(connection) = self.receiving.take() {
-            close(&connection, CloseCode::Done, "no more stripes");
+            self.released.add_fragments(&connection, self.datagram_size);
         }
     }
 
+    fn release_sending(&mut self) {
+        if let Some(sender) = self.sending.take() {
+            self.released.add_fragments(&sender.connection, self.datagram_size);
+        }
+    }
+
+    fn connections(&self) -> impl Iterator<Item = &Connection> {
+        self.sending.iter().map(|sender| &sender.connection).chain(&self.receiving)
+    }
+
+    /// The packets of the current and all earlier stripe connections.
+    pub(super) fn wire_bytes(&self) -> WireBytes {
+        let mut bytes = self.released;
+        for connection in self.connections() {
+            bytes.add_fragments(connection, self.datagram_size);
+        }
+        bytes
+    }
+
     pub(super) fn close(&self) {
-        for connection in
-            self.sending.iter().map(|sender| &sender.connection).chain(&self.receiving)
-        {
+        for connection in self.connections() {
             close(connection, CloseCode::GoingAway, "the main connection has closed");
         }
     }
@@ -182,6 +211,7 @@ impl LargePackets {
         }
         let state = &mut *main.lock();
         connection.set_send_window(state.send.applied);
+        state.stripe_connections.datagram_size = datagram_size;
         state.stripe_connections.sending = Some(StripeSender::new(connection.clone()));
         Ok(connection)
     }
@@ -195,7 +225,7 @@ impl LargePackets {
                     () = main.demand.requested.notified() => main.demand.requested.notify_one(),
                 }
                 close(&connection, CloseCode::Superseded, "the peer has asked for another");
-                main.lock().stripe_connections.receiving = None;
+                main.lock().stripe_connections.release_receiving();
                 self.endpoint.overlay.drop_partial_packets();
             }
             // limits the handshakes that a peer can cause, which gateways do not see as such
@@ -214,6 +244,7 @@ impl LargePackets {
         connection.set_receive_window(varint(state.receive.applied));
         connection.set_max_concurrent_uni_streams(varint(state.uni_streams));
         main.send(state, binding(&connection)?);
+        state.stripe_connections.datagram_size = main.connection.stats().path.current_mtu;
         state.stripe_connections.receiving = Some(connection.clone());
         Ok(connection)
     }
@@ -253,7 +284,7 @@ async fn release(stripes: &Connection, main: &FlowControl) {
     }
     main.send(&mut main.lock(), LargePacketEnd);
     stripes.closed().await;
-    main.lock().stripe_connections.sending = None;
+    main.lock().stripe_connections.release_sending();
 }
 
 fn prune(main: &FlowControl) -> bool {

@@ -2,13 +2,15 @@
 
 use super::{MAX_ROWS, ObservedBy, TrafficCounts, TrafficKey, WaitingRequests};
 use crate::codec::at_most;
-use causeway_model::ServiceName;
+use causeway_model::{Label, Locality, ServiceName, Since};
 use serde::{Deserialize, Serialize};
 
 /// The name of the group for requests beyond a limit.
 pub const OTHER_GROUP: &str = "other";
 /// Maximum number of groups in one [`TrafficDetails`].
 pub const MAX_GROUP_ROWS: usize = 1024;
+/// Maximum number of transfers in one [`TrafficDetails`].
+pub const MAX_TRANSFER_ROWS: usize = 512;
 
 /// What a [`TrafficReport`](super::TrafficReport) has no room for.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -19,6 +21,34 @@ pub struct TrafficDetails {
     /// At most [`MAX_GROUP_ROWS`].
     #[serde(deserialize_with = "at_most::<_, _, MAX_GROUP_ROWS>")]
     pub groups: Vec<GroupRow>,
+    /// The bytes exchanged with other zones.
+    #[serde(with = "Since::<5>")]
+    pub transfers: Option<TransferReport>,
+}
+
+/// The packets that a sidecar has exchanged with sidecars in other zones and regions.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TransferReport {
+    /// Where it runs.
+    pub locality: Locality,
+    /// At most [`MAX_TRANSFER_ROWS`].
+    #[serde(deserialize_with = "at_most::<_, _, MAX_TRANSFER_ROWS>")]
+    pub rows: Vec<TransferRow>,
+}
+
+/// The packets exchanged with the sidecars of one namespace in one zone.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TransferRow {
+    /// The reporting sidecar's side. A server only reports callers in other clusters.
+    pub side: ObservedBy,
+    /// The namespace of the other side. `None` for those beyond a limit.
+    pub peer_namespace: Option<Label>,
+    /// Where the other side runs.
+    pub peer_locality: Locality,
+    /// Bytes of IP packets.
+    pub sent: u64,
+    /// Bytes of IP packets.
+    pub received: u64,
 }
 
 /// The current state of the traffic with one peer.

@@ -11,6 +11,8 @@ use serde::{Deserialize, Serialize};
 
 /// The first link protocol version in which gateways answer a [`LinkQuery`].
 pub const LINK_QUERIES: u16 = 2;
+/// The first link protocol version in which gateways read the fields of format version 5.
+pub const LINK_FORMAT_5: u16 = 4;
 /// Maximum number of services in [`ExportStats`].
 pub const MAX_EXPORT_STATS: usize = 4096;
 /// Maximum number of [`ExportStats`] with services in one answer. Older gateways read only one.
@@ -21,7 +23,12 @@ pub const MAX_STATS_PAGES: usize = 4;
 
 /// The version that this release sends in the hello of a link.
 pub fn link_version() -> VersionInfo {
-    VersionInfo { protocol: crate::evacuation::LINK_EVACUATIONS, ..VersionInfo::current() }
+    VersionInfo { protocol: LINK_FORMAT_5, ..VersionInfo::current() }
+}
+
+/// The format version of the messages to a linked gateway with the version `protocol`.
+pub fn link_format(protocol: u16) -> u16 {
+    if protocol >= LINK_FORMAT_5 { 5 } else { causeway_model::format::BASELINE }
 }
 
 /// Requests [`ExportStats`].

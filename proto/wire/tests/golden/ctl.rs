@@ -23,6 +23,8 @@ pub(crate) fn to_gateway() -> Examples<ToGateway> {
         .with("details", telemetry::details())
         .with("outside", telemetry::outside())
         .with("traffic", telemetry::report())
+        .with("traffic-load", telemetry::report_with_load())
+        .with("details-transfers", telemetry::details_with_transfers())
         .with("register", register())
         .with("register-opaque", register_opaque())
         .with("report-health", ReportHealth { service: parsed("a.b"), health: Health::Unhealthy })

@@ -6,6 +6,7 @@ use crate::telemetry;
 use crate::values::*;
 use causeway_model::{DryRunRefusal, GatewayRole, NodeId, Revision, WorkloadId};
 use causeway_wire::Message;
+use causeway_wire::evacuation::SharedAssessment;
 use causeway_wire::peer::*;
 use causeway_wire::telemetry::siblings::{AskCauses, LocalCauses, RelayedLogFilter};
 
@@ -41,6 +42,8 @@ pub(crate) fn messages() -> Examples<PeerMessage> {
         )
         .with("details", telemetry::relayed_details())
         .with("reports", telemetry::relayed_reports())
+        .with("reports-load", telemetry::relayed_reports_with_load())
+        .with("assessment", SharedAssessment { json: "{}".into() })
         .with("taps", telemetry::taps())
         .with(
             "log-filter",

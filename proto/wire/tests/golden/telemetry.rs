@@ -2,7 +2,10 @@
 
 use crate::messages::Examples;
 use crate::values::*;
-use causeway_model::{PortKey, WorkloadId};
+use causeway_model::{Locality, PortKey, SpillReason, WorkloadId, format};
+use causeway_wire::Message;
+use causeway_wire::codec::from_slice;
+use causeway_wire::control::ToGateway;
 use causeway_wire::evacuation::*;
 use causeway_wire::telemetry::details::*;
 use causeway_wire::telemetry::links::*;
@@ -51,13 +54,71 @@ pub(crate) fn details() -> TrafficDetails {
     TrafficDetails {
         peers: vec![PeerRow { key, waiting, host: "pay-0".into() }],
         groups: vec![GroupRow { side, service, by: GroupedBy::Path, name, counts: counts() }],
+        transfers: None,
     }
+}
+
+pub(crate) fn report_with_load() -> TrafficReport {
+    let mut report = report();
+    let counts = &mut report.rows[0].counts;
+    counts.shed_requests = 70;
+    for &reason in SpillReason::ALL {
+        let calls = reason.as_str().bytes().map(u64::from).sum();
+        counts.spills.record(Spill { boundary: LocalityBoundary::Region, reason }, calls);
+    }
+    report.status = Some(SidecarStatus { open_calls: Some(6), ..status() });
+    report
+}
+
+pub(crate) fn details_with_transfers() -> TrafficDetails {
+    let row = TransferRow {
+        side: ObservedBy::Client,
+        peer_namespace: Some(parsed("shop")),
+        peer_locality: Locality { region: "west".into(), zone: "AD-2".into() },
+        sent: 70_000,
+        received: 1 << 40,
+    };
+    let locality = Locality { region: "east".into(), zone: "AD-1".into() };
+    TrafficDetails { transfers: Some(TransferReport { locality, rows: vec![row] }), ..details() }
+}
+
+pub(crate) fn relayed_reports_with_load() -> RelayedReports {
+    let report = report_with_load();
+    let sent = AttributedReport { workload: WorkloadId(8), identity: parsed(CALLER), report };
+    RelayedReports { reports: sent.to_entries().unwrap() }
+}
+
+#[test]
+fn an_earlier_gateway_gets_a_report_without_the_newer_fields() {
+    let sent = ToGateway::from(report_with_load()).to_frame_in(format::BASELINE);
+    assert_eq!(sent, ToGateway::from(report()).to_frame());
+    let sent = ToGateway::from(details_with_transfers()).to_frame_in(format::BASELINE);
+    assert_eq!(sent, ToGateway::from(details()).to_frame());
+}
+
+#[test]
+fn every_release_reads_a_relayed_report_once() {
+    let read = |relayed: &RelayedReports| -> Vec<TrafficReport> {
+        relayed.decode().map(|sent| sent.unwrap().report).collect()
+    };
+    let mut relayed = relayed_reports_with_load();
+    relayed.reports.extend(relayed_reports().reports);
+    assert_eq!(read(&relayed), [report_with_load(), report()]);
+
+    let by_earlier_release: Vec<TrafficReport> = format::in_version(4, || {
+        let sent = relayed.reports.iter().flat_map(|entry| from_slice::<AttributedReport>(entry));
+        sent.map(|sent| sent.report).collect()
+    });
+    assert_eq!(by_earlier_release, [report(), report()]);
+
+    relayed.reports[0][1..3].copy_from_slice(&(format::LATEST + 1).to_be_bytes());
+    assert_eq!(read(&relayed), [report(), report()], "from a later release");
 }
 
 pub(crate) fn relayed_details() -> RelayedDetails {
     let sent =
         AttributedReport { workload: WorkloadId(8), identity: parsed(CALLER), report: details() };
-    RelayedDetails(RelayedReports { reports: vec![causeway_wire::codec::to_vec(&sent).unwrap()] })
+    RelayedDetails(RelayedReports { reports: sent.to_entries().unwrap() })
 }
 
 pub(crate) fn outside() -> outside::OutsideReport {
@@ -69,9 +130,7 @@ pub(crate) fn outside() -> outside::OutsideReport {
 pub(crate) fn relayed_outside() -> outside::RelayedOutside {
     let sent =
         AttributedReport { workload: WorkloadId(8), identity: parsed(CALLER), report: outside() };
-    outside::RelayedOutside(RelayedReports {
-        reports: vec![causeway_wire::codec::to_vec(&sent).unwrap()],
-    })
+    outside::RelayedOutside(RelayedReports { reports: sent.to_entries().unwrap() })
 }
 
 fn event() -> TapEvent {
@@ -118,6 +177,7 @@ fn status() -> SidecarStatus {
         log_filter: "info".into(),
         paths: vec![path],
         problems: vec![problem],
+        open_calls: None,
     }
 }
 
@@ -141,7 +201,7 @@ pub(crate) fn log_filter() -> SetLogFilter {
 pub(crate) fn relayed_reports() -> RelayedReports {
     let sent =
         AttributedReport { workload: WorkloadId(8), identity: parsed(CALLER), report: report() };
-    RelayedReports { reports: vec![causeway_wire::codec::to_vec(&sent).unwrap()] }
+    RelayedReports { reports: sent.to_entries().unwrap() }
 }
 
 pub(crate) fn link_queries() -> Examples<LinkQuery> {
@@ -166,9 +226,13 @@ pub(crate) fn link_queries() -> Examples<LinkQuery> {
         servers: CallOutcomes { calls: 9, failed: 2, failed_elsewhere: 1 },
         other_copy: OtherCopy::Available,
         is_pinned: true,
+        elsewhere: CallSample::default(),
     };
+    let elsewhere = CallSample { calls: 200, failed: 10, shed: 30, p50_ms: 12, p90_ms: 3400 };
+    let sampled = vec![(parsed("pay.shop"), ServiceOutcomes { elsewhere, ..outcomes })];
     let ask = AskEvacuationReport { leaves_asker: true, zone: Some("AD-1".into()), seconds: 20 };
     Examples::of("link-query")
+        .with("evacuation-samples", EvacuationReport { services: sampled })
         .with("ask-evacuation", ask)
         .with("evacuation", EvacuationReport { services: vec![(parsed("pay.shop"), outcomes)] })
         .with("refused", refusal())

@@ -20,6 +20,7 @@ fn refuse(traffic: &TrafficSink, service: &str) {
         peer: None,
         peer_description: None,
         peer_locality: None,
+        spill_reason: Default::default(),
     };
     traffic.record(&TrafficRecord {
         parties,

@@ -8,8 +8,9 @@ use crate::pairs::{OTHER, PairCounts, TrafficOutcome};
 use crate::tables::{ObservingWorkload, SharedTables};
 use crate::transfers::TransferTable;
 use crate::waiting;
-use causeway_model::{Locality, ReasonCode};
-use causeway_wire::telemetry::{FailureReason, ObservedBy};
+use crate::wire_transfers::{WireTransferTable, namespace_of};
+use causeway_model::{Label, Locality, ReasonCode};
+use causeway_wire::telemetry::{FailureReason, LocalityBoundary, ObservedBy};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType::{Counter, Gauge};
@@ -27,9 +28,14 @@ type PairSeries<'a> = (SeriesLabels, &'a PairCounts);
 impl Collector for TrafficCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         self.encode_limits(&mut encoder)?;
-        let (local, pairs, transfers) = {
+        let (local, pairs, transfers, wire) = {
             let tables = self.0.lock();
-            (tables.local.clone(), tables.pairs.snapshot(), tables.transfers.clone())
+            (
+                tables.local.clone(),
+                tables.pairs.snapshot(),
+                tables.transfers.clone(),
+                tables.wire.clone(),
+            )
         };
         let Some(local) = local else { return Ok(()) };
         let series: Vec<_> = pairs.iter().map(|pair| (labels(&pair.key, &local), pair)).collect();
@@ -37,6 +43,8 @@ impl Collector for TrafficCollector {
         encode_waiting(&mut encoder, &series)?;
         encode_connections(&mut encoder, &series)?;
         encode_totals(&mut encoder, &series)?;
+        encode_spills(&mut encoder, &series)?;
+        encode_wire_bytes(&mut encoder, &local, &wire)?;
         encode_transfers(&mut encoder, &local.locality, &transfers)
     }
 }
@@ -114,6 +122,9 @@ fn encode_requests(encoder: &mut DescriptorEncoder<'_>, all: &[PairSeries<'_>]) 
         pair.outcomes.iter().map(|of| ((labels.as_slice(), status_labels(&of.outcome)), of.count))
     });
     encode_values(encoder, ("requests", "Finished HTTP and gRPC requests."), Counter, requests)?;
+    let shed = pairs().map(|(labels, pair)| (labels.as_slice(), pair.shed));
+    let heading = ("shed_requests", "Requests that got 429 or RESOURCE_EXHAUSTED.");
+    encode_values(encoder, heading, Counter, shed)?;
     let times = pairs().map(|(labels, pair)| (labels.as_slice(), &pair.response_time));
     let heading = ("response_seconds", "Time until the response head of a request.");
     encode_histograms(encoder, heading, &RESPONSE_SECONDS, times)
@@ -164,6 +175,40 @@ fn encode_totals(encoder: &mut DescriptorEncoder<'_>, all: &[PairSeries<'_>]) ->
         encode_values(encoder, heading, Counter, bytes)?;
     }
     Ok(())
+}
+
+fn encode_spills(encoder: &mut DescriptorEncoder<'_>, all: &[PairSeries<'_>]) -> fmt::Result {
+    let spills = all.iter().flat_map(|(labels, pair)| {
+        pair.spills.entries().iter().map(|(spill, calls)| {
+            let why = [("boundary", spill.boundary.as_str()), ("reason", spill.reason.as_str())];
+            ((labels.as_slice(), why), *calls)
+        })
+    });
+    let heading = ("spilled_calls", "Requests and connections that left their zone or region.");
+    encode_values(encoder, heading, Counter, spills)
+}
+
+fn encode_wire_bytes(
+    encoder: &mut DescriptorEncoder<'_>,
+    local: &ObservingWorkload,
+    wire: &WireTransferTable,
+) -> fmt::Result {
+    let here = &local.locality;
+    let own = namespace_of(&local.identity);
+    let mut series = Vec::new();
+    for (peers, totals) in wire.outbound() {
+        let there = &peers.locality;
+        let Some(boundary) = LocalityBoundary::between(here, there) else { continue };
+        let labels = [
+            ("boundary", boundary.as_str()),
+            ("source_namespace", own.as_ref().map_or("", Label::as_str)),
+            ("destination_namespace", peers.namespace.as_ref().map_or("", Label::as_str)),
+        ];
+        series.push(((labels, transfer_labels(here, there)), totals.sent));
+        series.push(((labels, transfer_labels(there, here)), totals.received));
+    }
+    let heading = ("wire_bytes", "Bytes of IP packets between zones and regions.");
+    encode_values(encoder, heading, Counter, series)
 }
 
 fn encode_transfers(

@@ -2,7 +2,7 @@
 //! sessions nor occupies all threads until connections time out.
 
 use causeway_wire::telemetry::TrafficCounts;
-use causeway_wire::telemetry::details::TrafficDetails;
+use causeway_wire::telemetry::details::{TrafficDetails, TransferReport};
 use causeway_wire::telemetry::siblings::{AttributedReport, RelayedReports};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
@@ -30,7 +30,10 @@ impl QueuedStatistics {
                 let peers = report.peers.iter().map(|peer| ENTRY_BYTES + peer.host.len());
                 let groups =
                     report.groups.iter().map(|group| group.name.len() + row_bytes(&group.counts));
-                peers.chain(groups).sum::<usize>()
+                peers
+                    .chain(groups)
+                    .chain(report.transfers.iter().map(transfer_bytes))
+                    .sum::<usize>()
             }
             Self::RelayedRows(relayed) | Self::RelayedDetails(relayed) => {
                 relayed.reports.iter().map(|report| size_of_val(report) + report.len()).sum()
@@ -40,12 +43,20 @@ impl QueuedStatistics {
     }
 }
 
+fn transfer_bytes(report: &TransferReport) -> usize {
+    let localities = report.rows.iter().map(|row| &row.peer_locality).chain([&report.locality]);
+    localities.map(|locality| ENTRY_BYTES + locality.region.len() + locality.zone.len()).sum()
+}
+
 fn row_bytes(counts: &TrafficCounts) -> usize {
     let failures = counts
         .failures
         .iter()
         .map(|failure| size_of_val(failure) + failure.reason.len() + failure.example.len());
-    ENTRY_BYTES + size_of_val(counts.latency.indexed()) + failures.sum::<usize>()
+    ENTRY_BYTES
+        + size_of_val(counts.latency.indexed())
+        + size_of_val(counts.spills.entries())
+        + failures.sum::<usize>()
 }
 
 #[derive(Default)]

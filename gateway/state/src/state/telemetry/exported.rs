@@ -10,7 +10,7 @@ use causeway_presence::WorkloadRow;
 use causeway_wire::telemetry::links::{
     AskCall, CallTrace, ExportStats, MAX_EXPORT_STATS, MAX_STATS_PAGES, TracedEndpoint,
 };
-use causeway_wire::telemetry::{TrafficCounts, bounded_text};
+use causeway_wire::telemetry::{SpillCounts, TrafficCounts, bounded_text};
 use http::{HeaderMap, Method, Uri};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -24,7 +24,7 @@ fn is_exported(catalog: &Catalog, service: &ServiceName, to: &ClusterFacts) -> b
 }
 
 /// The totals of the services exported to `asker`, without its own calls. It learns neither
-/// who else calls them nor any paths.
+/// who else calls them, nor from where, nor any paths.
 pub fn export_stats(
     telemetry: &TelemetryState,
     asker: &ClusterFacts,
@@ -46,7 +46,8 @@ pub fn export_stats(
 
 fn paginate(seconds: u32, mut services: Vec<(ServiceName, TrafficCounts)>) -> Vec<ExportStats> {
     services.sort_by_key(|(_, all)| {
-        let is_healthy = all.failed_requests == 0 && all.failed_connections == 0;
+        let is_healthy =
+            all.failed_requests == 0 && all.failed_connections == 0 && all.shed_requests == 0;
         (is_healthy, Reverse(all.requests.saturating_add(all.connections)))
     });
     let empty = || ExportStats { seconds, services: Vec::new() };
@@ -55,6 +56,7 @@ fn paginate(seconds: u32, mut services: Vec<(ServiceName, TrafficCounts)>) -> Ve
     let mut bytes = 0;
     for mut service in services {
         service.1.failures.iter_mut().for_each(|failure| failure.example.clear());
+        service.1.spills = SpillCounts::default();
         let size = causeway_wire::codec::to_vec(&service).map_or(0, |encoded| encoded.len());
         if page.services.len() == MAX_EXPORT_STATS || bytes + size > MAX_STATS_BYTES {
             pages.push(std::mem::replace(&mut page, empty()));

@@ -6,7 +6,7 @@ use causeway_model::{ClusterId, NodeId, ServiceName};
 use causeway_runtime::Tasks;
 use causeway_transport::{Connection, FrameReader, FrameWriter};
 use causeway_wire::telemetry::links::{
-    AskStats, ExportStats, LINK_QUERIES, LinkQuery, MAX_EXPORT_STATS, MAX_STATS_PAGES,
+    AskStats, ExportStats, LINK_QUERIES, LinkQuery, MAX_EXPORT_STATS, MAX_STATS_PAGES, link_format,
 };
 use causeway_wire::telemetry::{TrafficCounts, bounded_text};
 use parking_lot::Mutex;
@@ -210,7 +210,7 @@ impl LinkConnection {
             .ok()?;
         let mut writer = FrameWriter::new(send);
         writer
-            .send(question)
+            .send_in(link_format(self.protocol), question)
             .await
             .inspect_err(|error| {
                 tracing::debug!(%error, "cannot query a linked cluster");

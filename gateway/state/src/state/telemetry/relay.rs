@@ -7,7 +7,6 @@ use crate::ClusterPeers;
 use crate::state::ClusterReplica;
 use crate::state::telemetry::TelemetryState;
 use causeway_model::{GatewayRole, NodeId};
-use causeway_wire::codec::to_vec;
 use causeway_wire::peer::PeerMessage;
 use causeway_wire::telemetry::outside::RelayedOutside;
 use causeway_wire::telemetry::siblings::{
@@ -27,7 +26,7 @@ const BATCH_DELAY: Duration = Duration::from_millis(200);
 /// Maximum size of the reports in one message, in bytes.
 const MAX_BATCH_BYTES: usize = 512 << 10;
 /// Maximum size of the waiting reports, in bytes. Further ones are not passed on.
-const MAX_QUEUED_BYTES: usize = 8 << 20;
+const MAX_QUEUED_BYTES: usize = 16 << 20;
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(1);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -40,28 +39,30 @@ pub(super) struct RelayQueue {
 
 #[derive(Default)]
 struct WaitingReports {
-    reports: VecDeque<Vec<u8>>,
+    /// The entries of each report, which go into one message.
+    reports: VecDeque<Vec<Vec<u8>>>,
     bytes: usize,
 }
 
 impl RelayQueue {
     pub(super) fn push(&self, report: &AttributedReport<impl Serialize>) {
-        let Ok(encoded) = to_vec(report) else { return };
+        let Ok(entries) = report.to_entries() else { return };
+        let bytes = total_len(&entries);
         let mut waiting = self.waiting.lock();
-        if encoded.len() > MAX_BATCH_BYTES || waiting.bytes + encoded.len() > MAX_QUEUED_BYTES {
+        if bytes > MAX_BATCH_BYTES || waiting.bytes + bytes > MAX_QUEUED_BYTES {
             drop(waiting);
             return self.push_gap();
         }
-        waiting.bytes += encoded.len();
-        waiting.reports.push_back(encoded);
+        waiting.bytes += bytes;
+        waiting.reports.push_back(entries);
         self.added.notify_one();
     }
 
     /// Tells the siblings that a report was dropped.
     pub(super) fn push_gap(&self) {
         let mut waiting = self.waiting.lock();
-        if !waiting.reports.back().is_some_and(Vec::is_empty) {
-            waiting.reports.push_back(Vec::new());
+        if waiting.reports.back().is_none_or(|entries| total_len(entries) > 0) {
+            waiting.reports.push_back(vec![Vec::new()]);
         }
         self.added.notify_one();
     }
@@ -70,12 +71,11 @@ impl RelayQueue {
         let mut waiting = self.waiting.lock();
         let mut reports = Vec::new();
         let mut bytes = 0;
-        while reports.len() < MAX_RELAYED
-            && let Some(next) =
-                waiting.reports.pop_front_if(|next| bytes + next.len() <= MAX_BATCH_BYTES)
-        {
-            bytes += next.len();
-            reports.push(next);
+        while let Some(next) = waiting.reports.pop_front_if(|next| {
+            reports.len() + next.len() <= MAX_RELAYED && bytes + total_len(next) <= MAX_BATCH_BYTES
+        }) {
+            bytes += total_len(&next);
+            reports.extend(next);
         }
         waiting.bytes -= bytes;
         (!reports.is_empty()).then_some(RelayedReports { reports })
@@ -108,6 +108,10 @@ impl RelayQueue {
             unconfirmed.extend(sent.into_iter().flatten().chain(notices.into_iter().flatten()));
         }
     }
+}
+
+fn total_len(entries: &[Vec<u8>]) -> usize {
+    entries.iter().map(Vec::len).sum()
 }
 
 /// The other gateways that keep statistics, but are not `connected`.
@@ -147,6 +151,27 @@ pub(crate) async fn run(
 mod tests {
     use super::*;
     use causeway_model::WorkloadId;
+    use causeway_wire::codec::to_vec;
+    use causeway_wire::telemetry::{SidecarStatus, TrafficReport};
+
+    #[test]
+    fn a_report_stays_in_one_message_with_its_copy_for_earlier_releases() {
+        let queue = RelayQueue::default();
+        let status = Some(SidecarStatus { open_calls: Some(1), ..SidecarStatus::default() });
+        let report = AttributedReport {
+            workload: WorkloadId(1),
+            identity: "spiffe://iad.mesh/ns/shop/sa/web".parse().unwrap(),
+            report: TrafficReport { status, ..TrafficReport::default() },
+        };
+        queue.push_gap();
+        (0..MAX_RELAYED).for_each(|_| queue.push(&report));
+        let mut received = Vec::new();
+        while let Some(batch) = queue.next_batch() {
+            assert!(batch.reports.len() <= MAX_RELAYED);
+            received.extend(batch.decode::<TrafficReport>().flatten());
+        }
+        assert_eq!(received, vec![report; MAX_RELAYED]);
+    }
 
     #[test]
     fn reports_that_find_no_room_leave_one_empty_entry() {

@@ -12,7 +12,7 @@ use causeway_transport::{FrameError, FrameWriter};
 use causeway_wire::Message;
 use causeway_wire::control::{
     ACCESS_POLICIES, ADDRESSES, ASSIGNMENTS, Deregister, Exposed, MAX_PENDING_VIP_REQUESTS, Renew,
-    RunsAs, Subscribe, TELEMETRY, ToGateway, TrustReport, WatchInstances,
+    RunsAs, Subscribe, TELEMETRY, ToGateway, TrustReport, WatchInstances, format_version,
 };
 use causeway_wire::view::Refusal;
 use std::collections::BTreeSet;
@@ -82,6 +82,8 @@ pub(super) struct SessionWriter {
     /// Timer for dry-run reports. `None` if the gateway does not support access policies.
     dry_runs: Option<Interval>,
     reports: mpsc::Receiver<ToGateway>,
+    /// The newest format version that the gateway reads.
+    format: u16,
     /// The sender for `reports`, until the gateway has responded to the registration. `None` if the
     /// gateway does not support reports.
     report_queue: Option<mpsc::Sender<ToGateway>>,
@@ -123,6 +125,7 @@ impl SessionWriter {
             supports_assignments: protocol >= ASSIGNMENTS,
             dry_runs: (protocol >= ACCESS_POLICIES).then_some(dry_runs),
             reports,
+            format: format_version(protocol),
             report_queue: (protocol >= TELEMETRY).then_some(report_queue),
             shared,
             context,
@@ -194,7 +197,7 @@ impl SessionWriter {
 
     async fn send(&mut self, message: impl Into<ToGateway>) -> Result<(), FrameError> {
         let message = message.into();
-        match self.writer.send(&message).await {
+        match self.writer.send_in(self.format, &message).await {
             // our lists are within their limits, so this is a local bug and the session can
             // continue
             Err(FrameError::Codec(error)) => {

@@ -67,6 +67,6 @@ pub(super) fn report(
     let rows = services_of(team).map(|service| row(ObservedBy::Server, service)).chain(calls);
     [
         TrafficReport { rows: rows.collect(), ..TrafficReport::default() }.into(),
-        TrafficDetails { peers: Vec::new(), groups: paths.collect() }.into(),
+        TrafficDetails { peers: Vec::new(), groups: paths.collect(), transfers: None }.into(),
     ]
 }

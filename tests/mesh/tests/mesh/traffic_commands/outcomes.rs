@@ -40,7 +40,7 @@ fn a_request_without_a_response_is_shown_with_its_age() {
             text.contains("overdue")
         });
         let cells = row(&text, if command == "edges" { "orders.shop" } else { "payments.shop" });
-        let [waiting, oldest] = *cells.last_chunk().unwrap();
+        let [waiting, oldest, _shed] = *cells.last_chunk().unwrap();
         let seconds: f64 = oldest.trim_end_matches('s').parse().unwrap();
         assert!(waiting == "1" && seconds >= 5.0, "{text}");
     }
