@@ -73,6 +73,8 @@ impl Tour<'_> {
             self.mesh.start_search_sidecar(sidecar, &["--service", &port], &serve).await?;
         }
         self.mesh.env.run_ok(&["export", SERVICE, "--to", "iad", "--context", "phx"]).await?;
+        // In a federation, services of the same name are separate by default.
+        self.mesh.env.run_ok(&["federation", "set", "--merge", "shop", "--context", "iad"]).await?;
         wait::until("iad lists both replicas", SETTLE_TIMEOUT, async || {
             let services = self.mesh.env.services(DemoCluster::Iad.name()).await?;
             for cluster in DemoCluster::BOTH {
