@@ -30,6 +30,11 @@ export function percent(ratio: Optional): string {
   return ratio >= 1 ? "100%" : `${(Math.floor(ratio * 1000 + 1e-9) / 10).toFixed(1)}%`;
 }
 
+/** A ratio that is known to be above zero. */
+export function share(ratio: Optional): string {
+  return ratio != null && ratio < 0.001 ? "<0.1%" : percent(ratio);
+}
+
 export function millis(ms: Optional): string {
   if (ms == null) return NONE;
   return ms >= 1000 ? `${rounded(ms / 1000)} s` : `${rounded(ms)} ms`;

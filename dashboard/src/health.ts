@@ -22,6 +22,8 @@ const CRITICAL_BELOW = 0.95;
 const WARNING_BELOW = 0.995;
 /** So is traffic in which nothing has ended while a request has waited this long. */
 const LONG_WAIT_MS = 5000;
+/** And traffic with this share of shed requests. */
+const SHEDDING_FROM = 0.01;
 
 /** For sorting problems first. */
 export const RANK: Record<Level, number> = { critical: 0, warning: 1, ok: 2, idle: 3 };
@@ -44,10 +46,11 @@ export function isClientError({ party, reason }: FailureInfo): boolean {
   return party === "client" && !reason.endsWith("-unknown");
 }
 
-/** Failures that the callers caused are at most a warning. */
-export function successHealth({ success, serviceSuccess }: Totals): Health {
+/** Failures that the callers caused, and shed requests, are at most a warning. */
+export function successHealth({ success, serviceSuccess, shed }: Totals): Health {
   const level = ratioLevel(serviceSuccess);
   if (isProblem(level)) return { level, text: level === "critical" ? "failing" : "some failures" };
+  if (shed >= SHEDDING_FROM) return { level: "warning", text: "shedding" };
   if (isProblem(ratioLevel(success))) return { level: "warning", text: "client errors" };
   return { level, text: level === "ok" ? "healthy" : "idle" };
 }
@@ -138,6 +141,8 @@ export interface Totals {
   success: number | null;
   /** The same without the calls that failed because of their caller. */
   serviceSuccess: number | null;
+  /** The share of requests that got 429 or RESOURCE_EXHAUSTED. They do not lower `success`. */
+  shed: number;
   /** Percentiles cannot be added up, so this is the highest one. */
   p99: number | null;
   waiting: number;
@@ -147,12 +152,16 @@ export interface Totals {
 
 export function totals(items: { traffic?: TrafficSummary }[]): Totals {
   let [rate, all, failed, clientErrors, waiting, overdue, oldestMs] = [0, 0, 0, 0, 0, 0, 0];
+  let requests = 0;
+  let shedRequests = 0;
   let p99: number | null = null;
   for (const { traffic } of items) {
     if (!traffic) continue;
     rate += perSecond(traffic);
     all += traffic.requests + traffic.connections;
     failed += traffic.failed_requests + traffic.failed_connections;
+    requests += traffic.requests;
+    shedRequests += traffic.shed_requests ?? 0;
     for (const failure of traffic.failures)
       if (isClientError(failure)) clientErrors += failure.count;
     if (traffic.p99_ms !== null) p99 = Math.max(p99 ?? 0, traffic.p99_ms);
@@ -162,7 +171,8 @@ export function totals(items: { traffic?: TrafficSummary }[]): Totals {
   }
   const share = (calls: number) => (calls > 0 ? (all - failed) / calls : null);
   const [success, serviceSuccess] = [share(all), share(all - clientErrors)];
-  return { perSecond: rate, success, serviceSuccess, p99, waiting, overdue, oldestMs };
+  const shed = shedRequests / Math.max(requests, 1);
+  return { perSecond: rate, success, serviceSuccess, shed, p99, waiting, overdue, oldestMs };
 }
 
 /** The service that stands for the caller of an edge, unless that is ambiguous. */

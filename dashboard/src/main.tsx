@@ -17,6 +17,7 @@ import { MapPage } from "./pages/MapPage";
 import { OverviewPage } from "./pages/OverviewPage";
 import { RegistryPage } from "./pages/RegistryPage";
 import { ServicePage } from "./pages/ServicePage";
+import { ZonesPage } from "./pages/ZonesPage";
 import { usePath } from "./router";
 import "./styles/base.css";
 import "./styles/components.css";
@@ -27,6 +28,7 @@ const PAGES = [
   { path: "map", title: "Map", Content: MapPage },
   { path: "fleet", title: "Fleet", Content: FleetPage },
   { path: "links", title: "Links", Content: LinksPage },
+  { path: "zones", title: "Zones", Content: ZonesPage },
   { path: "gateways", title: "Gateways", Content: GatewaysPage },
   { path: "egress", title: "Egress", Content: EgressPage },
   { path: "certificates", title: "Certificates", Content: CertificatesPage },

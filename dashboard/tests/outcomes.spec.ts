@@ -1,7 +1,12 @@
 // How the dashboard shows outages, from simulated responses.
 
 import { expect } from "@playwright/test";
-import type { DiagnosedCause, ServiceActivity, TrafficSummary } from "../src/api/traffic";
+import type {
+  DiagnosedCause,
+  LocalityResponse,
+  ServiceActivity,
+  TrafficSummary,
+} from "../src/api/traffic";
 import { capture, expectAccessible, panel, rows, setHidden } from "./browser";
 import { edge, links, stats, test, traffic } from "./simulation";
 
@@ -14,6 +19,14 @@ const WAITING: TrafficSummary = {
   success_ratio: null,
   waiting_requests: 130,
   oldest_waiting_ms: 12_000,
+};
+const SPILL = {
+  service: "service-0.ads",
+  cluster: "phx",
+  boundary: "region",
+  reason: "load",
+  calls: 1200,
+  ratio: 0.4,
 };
 
 function failed(reason: string, party: string): TrafficSummary {
@@ -35,6 +48,7 @@ test("the verdict follows the traffic, even without a diagnosed cause", async ({
     [WAITING, /waiting.*130, oldest 12.0 s/, "warning", attention],
     [{ ...WAITING, oldest_waiting_ms: 900 }, "waiting", "ok", "Everything is healthy"],
     [{ ...WAITING, overdue_requests: 100 }, "overdue", "critical", attention],
+    [{ ...HEALTHY, shed_requests: 225 }, /shedding.*75.0% shed/, "warning", attention],
     [failed("cancelled", "client"), "client errors", "warning", attention],
     [failed("no-response", "application"), "failing", "critical", attention],
   ] as const) {
@@ -79,6 +93,7 @@ test("a service's page has routes, paths, parties, and the cause of its symptoms
       { name: 'GET /é\u202e\u009b\u2028\u{e0041}\x1b\r\\b"', traffic: HEALTHY },
       { name: "GET /orders/{id}", traffic: hung },
     ],
+    spills: [SPILL],
     history: [],
     recent: [],
   };
@@ -112,7 +127,35 @@ test("a service's page has routes, paths, parties, and the cause of its symptoms
     /orders\/{id}.*no-response \(application\).*0.0%/,
     'GET /é\\u202e\\u009b\\u2028\\udb40\\udc41\\u001b\\u000d\\b"',
   ]);
+  await expect(rows(page, "Calls that left their zone")).toContainText("40.0%");
   await capture(page, "outcomes");
+  await expectAccessible(page);
+});
+
+test("the page of zones says what left, why, and how many bytes", async ({ page, simulation }) => {
+  const caller = { namespace: "shop", region: "us-east", zone: "a" };
+  const server = { namespace: "ads", region: "us-west", zone: "b" };
+  const locality: LocalityResponse = {
+    window_seconds: 60,
+    spills: [SPILL, { ...SPILL, reason: "of-a-later-release", calls: 1, ratio: 0.0003 }],
+    namespaces: [{ namespace: "ads", cross_zone_bytes: 0, cross_region_bytes: 3.5e9 }],
+    transfers: [
+      { caller, server, boundary: "region", bytes_to_server: 2e6, bytes_to_client: 3.5e9 },
+    ],
+    gaps: [],
+  };
+  simulation.overrides["/v1/locality"] = locality;
+  await page.goto(simulation.url);
+  await page.getByRole("link", { name: "Zones" }).click();
+  await expect(rows(page, "Calls that left their zone")).toContainText([
+    /region.*phx.*are busy.*1,200.*40.0%/,
+    /of-a-later-release.*<0.1%/,
+  ]);
+  await expect(rows(page, "Bytes by namespace")).toContainText(/ads.*0 B.*3.5 GB/);
+  await expect(rows(page, "Bytes by caller and server")).toContainText(
+    /shop.*us-east\/a.*ads.*us-west\/b.*2.0 MB.*3.5 GB/,
+  );
+  await capture(page, "zones");
   await expectAccessible(page);
 });
 

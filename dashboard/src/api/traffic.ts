@@ -4,6 +4,7 @@
 export interface TrafficSummary {
   requests: number;
   failed_requests: number;
+  shed_requests?: number;
   connections: number;
   failed_connections: number;
   retries: number;
@@ -76,6 +77,7 @@ export interface ServiceActivity {
   endpoints: EndpointStats[];
   routes?: RequestGroupStats[];
   paths?: RequestGroupStats[];
+  spills?: SpillStats[];
   history: TrafficPoint[];
   recent: TrafficPoint[];
   gaps?: string[];
@@ -100,6 +102,43 @@ export interface TrafficPoint {
   success_ratio: number | null;
   p50_ms: number | null;
   p99_ms: number | null;
+}
+
+export interface LocalityResponse {
+  window_seconds: number;
+  spills: SpillStats[];
+  namespaces: NamespaceBytes[];
+  transfers: TransferStats[];
+  gaps: string[];
+}
+
+export interface SpillStats {
+  service: string;
+  cluster: string;
+  boundary: string;
+  reason: string;
+  calls: number;
+  ratio: number;
+}
+
+export interface NamespaceBytes {
+  namespace: string | null;
+  cross_zone_bytes: number;
+  cross_region_bytes: number;
+}
+
+export interface TransferStats {
+  caller: TransferParty;
+  server: TransferParty;
+  boundary: string;
+  bytes_to_server: number;
+  bytes_to_client: number;
+}
+
+export interface TransferParty {
+  namespace: string | null;
+  region: string;
+  zone: string;
 }
 
 export interface TapPage {

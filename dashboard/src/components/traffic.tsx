@@ -1,7 +1,7 @@
 // How traffic appears in tables.
 
 import type { ServiceStats, TrafficSummary } from "../api/traffic";
-import { count, millis, NONE, percent, rate, throughput } from "../format";
+import { count, millis, NONE, percent, rate, share, throughput } from "../format";
 import { perSecond, successHealth, type Totals, totals } from "../health";
 import { serviceHref } from "../router";
 import { type Column, numberColumn } from "./Table";
@@ -10,8 +10,18 @@ export function ServiceLink({ service }: { service: string }) {
   return <a href={serviceHref(service)}>{service}</a>;
 }
 
+export function shedNote({ shed }: Totals): string | undefined {
+  return shed > 0 ? `${share(shed)} shed` : undefined;
+}
+
 export function Success({ of }: { of: Totals }) {
-  return <span class={`value ${successHealth(of).level}`}>{percent(of.success)}</span>;
+  const shed = shedNote(of);
+  return (
+    <span class={`value ${successHealth(of).level}`}>
+      {percent(of.success)}
+      {shed && ` (${shed})`}
+    </span>
+  );
 }
 
 function Waiting({ of: { waiting, overdue, oldestMs } }: { of: Totals }) {

@@ -9,7 +9,7 @@ import { matches, Search } from "../components/controls";
 import { Evacuations, isActive } from "../components/Evacuations";
 import { Figure, Figures, Gaps, Loaded, Mark, Page, Panel, Status } from "../components/layout";
 import { type Column, Table, textColumn } from "../components/Table";
-import { ENDPOINTS_COLUMN, ServiceLink, trafficColumns } from "../components/traffic";
+import { ENDPOINTS_COLUMN, ServiceLink, shedNote, trafficColumns } from "../components/traffic";
 import { clock, count, list, NONE, percent, plural, rate } from "../format";
 import {
   causeLevel,
@@ -117,7 +117,7 @@ function Summary({ stats }: { stats?: StatsResponse }) {
   return (
     <Figures>
       <Figure label="Requests and connections">{rate(all?.perSecond)}</Figure>
-      <Figure label="Success" level={all && successHealth(all).level}>
+      <Figure label="Success" level={all && successHealth(all).level} note={all && shedNote(all)}>
         {percent(all?.success)}
       </Figure>
       <Figure label="Services">

@@ -6,6 +6,7 @@ import type { ServiceActivity } from "../api/traffic";
 import { Causes } from "../components/Causes";
 import { useWindow, WindowSelect } from "../components/controls";
 import { Gaps, Loaded, Page } from "../components/layout";
+import { Spills } from "../components/Spills";
 import { causeService } from "../health";
 import { Policies, Routes } from "./service/configuration";
 import { History } from "./service/History";
@@ -33,6 +34,7 @@ export function ServicePage({ service }: { service: string }) {
             <RequestGroups by="Route" note="of callers in this cluster" groups={data.routes} />
             <RequestGroups by="Path" note="from, to and within this cluster" groups={data.paths} />
             <Callers edges={data.callers} />
+            {data.spills && data.spills.length > 0 && <Spills spills={data.spills} />}
             <Callees edges={data.callees} />
             <Endpoints activity={data} detail={detail.data} />
             <div class="columns">
