@@ -9,7 +9,8 @@ use crate::value_parsers::integer_in;
 use anyhow::{Context, Result, ensure};
 use causeway_api::text::{join_limited, pluralize};
 use causeway_api::{
-    EvacuateRequest, EvacuationEffect, EvacuationInfo, EvacuationPreview, EvacuationState,
+    EvacuateRequest, EvacuationEffect, EvacuationInfo, EvacuationPreview, EvacuationProgress,
+    EvacuationState,
 };
 use std::time::{Duration, Instant};
 
@@ -22,10 +23,12 @@ const MAX_STALL: Duration = Duration::from_secs(30);
 const MAX_ROWS: usize = 100;
 
 const AFTER_HELP: &str = "New requests, connections and UDP flows go elsewhere; open ones \
-    continue. A service without another working copy is still served. If errors rise, the \
-    evacuation is undone. Repeating the command replaces its settings.\n\nExamples:\n  \
+    continue. A service without another working copy is still served. A service whose moved \
+    calls fail is rolled back, and one that overloads its destinations is held. Repeating the \
+    command replaces its settings.\n\nExamples:\n  \
     causeway evacuate --zone AD-1 --dry-run\n  \
     causeway evacuate --zone AD-1 --ramp 5m --for 2h --wait\n  \
+    causeway evacuate --zone AD-1 --wait-safe 10m\n  \
     causeway evacuate --cluster iad --context iad\n  \
     causeway evacuate --cluster phx --ramp 0s --context iad\n  \
     causeway evacuate --zone AD-1 --undo";
@@ -49,18 +52,22 @@ pub(crate) struct EvacuateArgs {
     /// Let the traffic return after this time [default: never]
     #[arg(long = "for", value_name = "DURATION", value_parser = seconds_in(1..=365 * DAY))]
     duration: Option<u32>,
-    /// Undo it if this share of a service's moved calls fails, beyond earlier errors [default: 5]
+    /// The added share of a service's moved calls that may fail or be shed [default: 5]
     #[arg(long, value_name = "PERCENT", value_parser = integer_in(1..=99_u8))]
     max_error_increase: Option<u8>,
-    /// Do not undo it if errors rise
+    /// Do not roll back or hold any service
     #[arg(long, conflicts_with = "max_error_increase")]
     no_rollback: bool,
     /// Let the traffic return
     #[arg(long, conflicts_with_all = ["duration", "max_error_increase", "no_rollback"])]
     undo: bool,
-    /// Wait for the end of the ramp, and fail if it is reversed before
+    /// Wait for the end of the ramp, and fail if it is reversed or a service remains behind
     #[arg(long)]
     wait: bool,
+    /// Wait until the workloads there can be stopped, and fail after this time
+    #[arg(long, value_name = "DURATION", value_parser = seconds_in(1..=DAY))]
+    #[arg(conflicts_with_all = ["undo", "dry_run", "wait"])]
+    wait_safe: Option<u32>,
     #[command(flatten)]
     query: QueryArgs,
 }
@@ -94,15 +101,18 @@ impl EvacuateArgs {
             "the evacuation has started, but the gateway lags: see `causeway evacuations`";
         let evacuation = self.follow(&api, preview.evacuation.context(lagging)?)?;
         preview.evacuation = Some(evacuation.clone());
-        out.show(&preview, |_| summary(&evacuation))
+        out.show(&preview, |_| report(&evacuation))
     }
 
     fn with_scope(&self, request: AdminRequest) -> AdminRequest {
         request.query("cluster", self.cluster.as_deref()).query("zone", self.zone.as_deref())
     }
 
-    /// With `--wait`, polls until the ramp has ended.
+    /// With `--wait`, polls until the ramp has ended. With `--wait-safe`, until nothing remains.
     fn follow(&self, api: &AdminClient, mut latest: EvacuationInfo) -> Result<EvacuationInfo> {
+        if let Some(seconds) = self.wait_safe {
+            return wait_until_safe(api, latest, Duration::from_secs(seconds.into()));
+        }
         if !self.wait {
             return Ok(latest);
         }
@@ -112,24 +122,60 @@ impl EvacuateArgs {
             (EvacuationState::Evacuating, 100)
         };
         let patience = MAX_STALL + Duration::from_secs(latest.ramp_seconds.unwrap_or(0) / 10);
-        let key =
-            |info: &EvacuationInfo| (info.origin.clone(), info.cluster.clone(), info.zone.clone());
         let mut changed_at = Instant::now();
         with_progress(ramping.as_str(), || {
             while latest.state == ramping && changed_at.elapsed() < patience {
-                std::thread::sleep(POLL_INTERVAL);
-                let mut all = api.get::<Vec<EvacuationInfo>>(PATH).into_iter().flatten();
-                if let Some(new) = all.find(|info| key(info) == key(&latest) && *info != latest) {
-                    latest = new;
+                let Some(new) = poll(api, &latest) else { continue };
+                if new.percent != latest.percent {
                     changed_at = Instant::now();
                 }
+                latest = new;
             }
         });
-        let text = summary(&latest);
-        ensure!(latest.state != ramping, "{text}, and makes no progress: run `causeway check`");
+        let text = report(&latest);
+        ensure!(
+            latest.state != ramping,
+            "{}, and makes no progress: run `causeway check`",
+            summary(&latest)
+        );
+        ensure!(latest.state != EvacuationState::Partial, "{text}");
         ensure!(latest.percent == end && latest.ended_at.is_some() == self.undo, "{text}");
         Ok(latest)
     }
+}
+
+/// The next state of the evacuation, if the gateway answers.
+fn poll(api: &AdminClient, known: &EvacuationInfo) -> Option<EvacuationInfo> {
+    std::thread::sleep(POLL_INTERVAL);
+    let mut all = api.get::<Vec<EvacuationInfo>>(PATH).into_iter().flatten();
+    all.find(|info| {
+        info.origin == known.origin && info.cluster == known.cluster && info.zone == known.zone
+    })
+}
+
+fn wait_until_safe(
+    api: &AdminClient,
+    mut latest: EvacuationInfo,
+    limit: Duration,
+) -> Result<EvacuationInfo> {
+    let is_safe = |info: &EvacuationInfo| {
+        info.progress.as_ref().is_some_and(|progress| progress.safe_to_stop)
+    };
+    let began = Instant::now();
+    with_progress("evacuating", || {
+        while !is_safe(&latest) && latest.ended_at.is_none() && began.elapsed() < limit {
+            if let Some(new) = poll(api, &latest) {
+                latest = new;
+            }
+        }
+    });
+    let text = report(&latest);
+    ensure!(
+        latest.progress.is_some() || latest.ended_at.is_some(),
+        "{text}, but what remains is unknown: the registry needs a leader of release 0.3 or later"
+    );
+    ensure!(is_safe(&latest), "{text}");
+    Ok(latest)
 }
 
 fn place(cluster: &str, zone: Option<&String>) -> String {
@@ -144,7 +190,8 @@ pub(super) fn summary(info: &EvacuationInfo) -> String {
         EvacuationState::Evacuating,
         EvacuationState::Restoring,
         EvacuationState::Partial,
-    ]) {
+    ]) && (info.percent < 100 || info.services.is_empty())
+    {
         text += &format!(", {}% moved", info.percent);
     }
     if info.by.is_none() {
@@ -158,7 +205,35 @@ pub(super) fn summary(info: &EvacuationInfo) -> String {
     if let Some(reason) = &info.reason {
         text += &format!(" because {reason}");
     }
+    if !info.services.is_empty() {
+        let each =
+            info.services.iter().map(|service| format!("{} {}", service.service, service.state));
+        text += &format!(" ({})", join_limited(each, 3, ", "));
+    }
     text
+}
+
+/// The summary, then a line for each service that has become worse, and what remains.
+fn report(info: &EvacuationInfo) -> String {
+    let mut lines = vec![summary(info)];
+    for service in info.services.iter().take(MAX_ROWS) {
+        let mut line =
+            format!("{}: {}, {}% moved", service.service, service.state, service.percent);
+        if let Some(reason) = &service.reason {
+            line += &format!(", because {reason}");
+        }
+        lines.push(line);
+    }
+    lines.extend(info.progress.as_ref().map(safety));
+    lines.join("\n  ")
+}
+
+fn safety(progress: &EvacuationProgress) -> String {
+    if progress.safe_to_stop {
+        return "safe to stop".to_owned();
+    }
+    let obstacles = progress.obstacles.join("; ");
+    format!("keep it running ({:.1} calls/s): {obstacles}", progress.calls_per_second)
 }
 
 fn preview_table(preview: &EvacuationPreview) -> String {
@@ -205,6 +280,19 @@ fn preview_table(preview: &EvacuationPreview) -> String {
             lines.push(format!("{label}: {}, {calls:.1} calls/s", pluralize(count, "service")));
         }
     }
+    let open: Vec<String> = preview
+        .services
+        .iter()
+        .filter_map(|service| {
+            let count = service.open_connections?;
+            (count > 0).then(|| format!("{count} to {}", service.service))
+        })
+        .collect();
+    if !open.is_empty() {
+        lines
+            .push(format!("open connections, which do not move: {}", join_limited(open, 10, ", ")));
+    }
+    lines.extend(preview.current.as_ref().map(report));
     lines.join("\n")
 }
 
@@ -239,5 +327,9 @@ fn list_table(all: &[EvacuationInfo]) -> String {
             &optional(info.reason.as_ref()),
         ]);
     }
-    table.to_string()
+    let mut text = table.to_string();
+    for info in all.iter().filter(|info| info.progress.is_some() || !info.services.is_empty()) {
+        text = format!("{}\n\n{}", text.trim_end(), report(info));
+    }
+    text
 }

@@ -11,6 +11,7 @@ mod company_ca;
 mod defaults;
 mod dial_advice;
 mod disk;
+pub(crate) mod evacuations;
 pub(crate) mod federation;
 pub(crate) mod findings;
 pub(crate) mod gateway_names;

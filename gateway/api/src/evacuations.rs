@@ -1,7 +1,7 @@
 //! Types for moving traffic away from a zone or cluster.
 
 use crate::error::ApiWarning;
-use crate::states::{EvacuationEffect, EvacuationState};
+use crate::states::{EvacuationEffect, EvacuationState, RestrictionState};
 use causeway_model::MaybeKnown;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -19,10 +19,10 @@ pub struct EvacuateRequest {
     pub ramp_seconds: Option<u64>,
     /// The time after which the traffic returns; never by default.
     pub duration_seconds: Option<u64>,
-    /// Undo it if this percentage of a service's moved calls fails, on top of earlier errors: 1 to
-    /// 99, and 5 by default.
+    /// Roll back a service if this percentage of its moved calls fails, or hold it if they are
+    /// shed, on top of the earlier rate: 1 to 99, and 5 by default.
     pub max_error_increase: Option<u8>,
-    /// Never undo it because of errors.
+    /// Never roll back or hold a service.
     pub no_rollback: bool,
 }
 
@@ -58,10 +58,14 @@ pub struct EvacuationInfo {
     /// The cluster that started it and can undo it.
     pub origin: String,
     /// `evacuating`, `evacuated` or `restoring`; afterwards `undone`, `expired` or `rolled-back`.
-    /// One that a linked cluster started is `partial` or `evacuated`.
+    /// It is `partial` if services remain behind after the ramp, and during the ramp of a linked
+    /// cluster.
     pub state: MaybeKnown<EvacuationState>,
     /// The percentage of new calls that go elsewhere if they can.
     pub percent: u8,
+    /// The services whose moved calls have become worse.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub services: Vec<RestrictedService>,
     /// Who started it. This and the following fields are only set in its origin.
     pub by: Option<String>,
     /// When it started, in Unix seconds.
@@ -70,12 +74,44 @@ pub struct EvacuationInfo {
     pub ramp_seconds: Option<u64>,
     /// When the traffic starts to return, in Unix seconds.
     pub expires_at: Option<u64>,
-    /// The increase of errors that undoes it, in percent, unless that is turned off.
+    /// The increase of errors that rolls back a service, in percent, unless that is turned off.
     pub max_error_increase: Option<u8>,
     /// When it was undone, expired or rolled back, in Unix seconds.
     pub ended_at: Option<u64>,
     /// Why it was rolled back.
     pub reason: Option<String>,
+    /// What remains there. Missing until the registry's leader has measured it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub progress: Option<EvacuationProgress>,
+}
+
+/// A service whose moved calls have become worse.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct RestrictedService {
+    /// The service.
+    pub service: String,
+    /// `returning` while its calls try the evacuated place, then `rolled-back`, or `held` at what
+    /// the destinations can carry. `degraded` if they keep moving, for lack of a better place.
+    pub state: MaybeKnown<RestrictionState>,
+    /// The percentage of its new calls that go elsewhere.
+    pub percent: u8,
+    /// When its calls became worse, in Unix seconds. Only set in the evacuation's origin.
+    pub since: Option<u64>,
+    /// What was observed. Only set in the evacuation's origin.
+    pub reason: Option<String>,
+}
+
+/// What remains in an evacuated zone or cluster.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct EvacuationProgress {
+    /// The new calls per second that still arrive there.
+    pub calls_per_second: f64,
+    /// The open connections, requests and UDP flows there, also quiet ones, if all are known.
+    pub open_connections: Option<u64>,
+    /// Whether the endpoints there can be stopped without failing a call.
+    pub safe_to_stop: bool,
+    /// Why not.
+    pub obstacles: Vec<String>,
 }
 
 /// What an evacuation does to the current traffic.
@@ -89,6 +125,9 @@ pub struct EvacuationPreview {
     pub services: Vec<EvacuatedService>,
     /// The evacuation, in the response to a request that starts one.
     pub evacuation: Option<EvacuationInfo>,
+    /// In a preview, the evacuation of this zone or cluster that is already in effect.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub current: Option<EvacuationInfo>,
     /// Older releases, and clusters that did not answer.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<ApiWarning>,
@@ -112,6 +151,9 @@ pub struct EvacuatedService {
     pub calls_per_second: f64,
     /// Bytes per second in both directions, including those of open connections.
     pub bytes_per_second: f64,
-    /// Why calls stay.
+    /// The open connections, requests and UDP flows of those endpoints, if all are known. An
+    /// endpoint with several services counts them for each.
+    pub open_connections: Option<u64>,
+    /// Why calls stay, and which evacuated places they go to.
     pub notes: Vec<String>,
 }

@@ -134,6 +134,16 @@ text_enum! {
 }
 
 text_enum! {
+    /// What an evacuation does about a service whose moved calls have become worse.
+    pub enum RestrictionState {
+        Returning = "returning",
+        Held = "held",
+        RolledBack = "rolled-back",
+        Degraded = "degraded",
+    }
+}
+
+text_enum! {
     /// What an evacuation does to the calls of a service.
     pub enum EvacuationEffect {
         Moves = "moves",

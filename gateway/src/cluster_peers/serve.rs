@@ -294,6 +294,10 @@ async fn reply(
             state.telemetry.handle_relayed_outside(&reports);
             FactsUpdated {}.into()
         }
+        PeerMessage::Assessment(shared) if role == GatewayRole::Gateway => {
+            state.assessments.receive(node, &shared);
+            FactsUpdated {}.into()
+        }
         PeerMessage::Taps(taps) if role == GatewayRole::Gateway => {
             state.changes.notify(StateChange::Taps(taps.into()));
             FactsUpdated {}.into()

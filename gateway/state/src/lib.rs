@@ -26,6 +26,7 @@ pub mod statement_inbox;
 pub mod throttle;
 pub mod token_bucket;
 pub mod transit_router;
+pub mod verdict;
 mod workload_id;
 
 pub use request_error::{REGISTRY_NOT_RECEIVED, RequestError, refusal};
@@ -37,8 +38,9 @@ pub use state::{
     ObservedAddrs, OfferSources, OwnStatus, PlatformMirror, PlatformView, RefusedOffers,
     ReplicaLag, RootId, ServiceViews, SessionFeed, SessionMeter, SessionMetrics, SessionUpdate,
     SiblingGateways, StateChange, TrustedDomains, ViewRequester, VipAllocator, VipOutcome,
-    VipWaiter, WatchCursor, cluster_addrs, command, evacuation, explain_access, inbound_policy,
-    link_addrs, min_enforcing_version, names_from, root_id, service_access, spawn_tasks, telemetry,
+    VipWaiter, WatchCursor, assessments, cluster_addrs, command, evacuation, explain_access,
+    inbound_policy, link_addrs, min_enforcing_version, names_from, root_id, service_access,
+    spawn_tasks, telemetry,
 };
 
 // The fixture is shared with other crates, so it names this one as they do.

@@ -297,6 +297,11 @@ impl LocalNode {
         self.0.files.registry_dir()
     }
 
+    /// The data directory.
+    pub(crate) fn data_dir(&self) -> &std::path::Path {
+        self.0.files.dir()
+    }
+
     /// The command that recovers the cluster from this gateway after permanent loss of quorum.
     pub fn recover_command(&self) -> String {
         recover_command(self.0.files.dir(), self.0.seal_key_file.as_deref())

@@ -15,6 +15,7 @@
 
 mod access;
 mod addresses;
+pub mod assessments;
 mod assignments;
 mod background;
 mod connection_limits;
@@ -72,6 +73,7 @@ pub use workloads::{AttachmentGuard, LiveWorkloads};
 use crate::attestor_cache::AttestorCache;
 use crate::node::LocalNode;
 use crate::transit_router::TransitRouter;
+use assessments::EvacuationAssessments;
 use causeway_forwarder::Forwarder;
 use causeway_jwks::{JwksClient, JwksRefreshConfig, ServerTrust};
 use causeway_runtime::{Drain, Tasks};
@@ -115,6 +117,8 @@ pub struct GatewayState {
     pub addresses: Arc<ObservedAddrs>,
     /// Views of services.
     pub services: Arc<ServiceViews>,
+    /// How the services fare under each evacuation.
+    pub assessments: Arc<EvacuationAssessments>,
     /// Policy changes that this replica lacks.
     pub missed_policies: Arc<MissedPolicies>,
     /// Virtual addresses.
@@ -159,6 +163,7 @@ impl GatewayState {
             workloads: workloads.clone(),
             platform: Arc::new(platform),
             candidates: Default::default(),
+            assessments: Arc::new(EvacuationAssessments::new(replica.clone(), changes.clone())),
             links: links.clone(),
         };
         let status = OwnStatus::new(
@@ -180,6 +185,7 @@ impl GatewayState {
             vips: Arc::new(VipAllocator::new(replica.clone(), links.clone())),
             attestors: Arc::new(AttestorCache::new(publishers)),
             platform: services.platform.clone(),
+            assessments: services.assessments.clone(),
             services: Arc::new(services),
             addresses: Arc::new(addresses),
             status: Arc::new(status),

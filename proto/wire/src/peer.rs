@@ -8,6 +8,7 @@
 //! connection.
 
 use crate::codec::{at_most, messages};
+use crate::evacuation::SharedAssessment;
 use crate::link::PairReports;
 use crate::telemetry::Taps;
 use crate::telemetry::outside::RelayedOutside;
@@ -290,5 +291,7 @@ messages! {
         26 = SealKey(SealKeyCopy),
         /// Connections that leave the mesh.
         27 = Outside(RelayedOutside),
+        /// The state of an evacuation's services. Confirmed with [`FactsUpdated`].
+        60 = Assessment(SharedAssessment),
     }
 }

@@ -11,12 +11,14 @@ use axum::http::StatusCode;
 use causeway_api::text::join_limited;
 use causeway_api::{
     EvacuateRequest, EvacuationInfo, EvacuationPreview, EvacuationQuery, EvacuationState,
-    UndoEvacuationQuery,
+    RestrictedService, RestrictionState, UndoEvacuationQuery,
 };
 use causeway_catalog::{Evacuate, EvacuationRecord, UndoCause, UndoEvacuation};
-use causeway_gateway_state::GatewayState;
-use causeway_gateway_state::evacuation::{BASELINE_WINDOWS, error_baseline, observe_fleet};
-use causeway_model::{ClusterName, EvacuationScope, ReasonCode};
+use causeway_gateway_state::evacuation::{
+    BASELINE_WINDOWS, DEFAULT_ERROR_INCREASE, error_baseline, observe_fleet,
+};
+use causeway_gateway_state::{GatewayState, LinkedCluster};
+use causeway_model::{ClusterName, EvacuatedShare, EvacuationScope, ReasonCode};
 use causeway_runtime::clock::unix_now;
 use causeway_runtime::suggest::{closest_name, did_you_mean};
 use futures_util::future::{join, join_all};
@@ -25,8 +27,6 @@ use std::collections::BTreeSet;
 const DEFAULT_RAMP_SECS: u64 = 30;
 const MAX_RAMP_SECS: u32 = 86_400;
 const MAX_DURATION_SECS: u64 = 365 * 86_400;
-/// In percent.
-const DEFAULT_ERROR_INCREASE: u8 = 5;
 /// How long the status shows a rollback.
 const ROLLBACK_SHOWN_SECS: u64 = 3600;
 /// Maximum number of names in a message.
@@ -53,31 +53,44 @@ fn collect(
     let mut all: Vec<_> =
         catalog.evacuations().filter(wanted).map(|evacuation| to_api(state, evacuation)).collect();
     for peer in state.links.read().values() {
-        let name = &peer.imports.peer().name;
-        all.extend(peer.evacuated.iter().map(|share| {
-            EvacuationInfo {
-                cluster: name.to_string(),
-                zone: share.zone.clone(),
-                origin: name.to_string(),
-                state: if share.percent < 100 {
-                    EvacuationState::Partial
-                } else {
-                    EvacuationState::Evacuated
-                }
-                .into(),
-                percent: share.percent,
-                ..EvacuationInfo::default()
-            }
-        }));
+        all.extend(peer.evacuated.iter().map(|share| linked_to_api(peer, share)));
     }
     all
+}
+
+fn linked_to_api(peer: &LinkedCluster, share: &EvacuatedShare) -> EvacuationInfo {
+    let name = &peer.imports.peer().name;
+    let mut services = Vec::new();
+    for (service, limit) in peer.limits_of(share) {
+        let state = if *limit == 0 { RestrictionState::RolledBack } else { RestrictionState::Held };
+        services.push(RestrictedService {
+            service: service.to_string(),
+            state: state.into(),
+            percent: share.percent.min(*limit),
+            ..RestrictedService::default()
+        });
+    }
+    let is_complete = share.percent == 100 && services.is_empty();
+    let state = if is_complete { EvacuationState::Evacuated } else { EvacuationState::Partial };
+    EvacuationInfo {
+        cluster: name.to_string(),
+        zone: share.zone.clone(),
+        origin: name.to_string(),
+        state: state.into(),
+        percent: share.percent,
+        services,
+        ..EvacuationInfo::default()
+    }
 }
 
 fn to_api(state: &GatewayState, record: &EvacuationRecord) -> EvacuationInfo {
     let settings = &record.settings;
     let (ended_at, cause) = record.undone.clone().unzip();
+    let services = state.assessments.restricted_services(record);
+    let is_partial = services.iter().any(|service| service.percent < 100);
     let (phase, reason) = match (cause, record.percent) {
         (None, ..100) => (EvacuationState::Evacuating, None),
+        (None, _) if is_partial => (EvacuationState::Partial, None),
         (None, _) => (EvacuationState::Evacuated, None),
         (Some(_), 1..) => (EvacuationState::Restoring, None),
         (Some(UndoCause::Requested), 0) => (EvacuationState::Undone, None),
@@ -97,6 +110,8 @@ fn to_api(state: &GatewayState, record: &EvacuationRecord) -> EvacuationInfo {
         max_error_increase: settings.max_error_increase,
         ended_at,
         reason,
+        services,
+        progress: state.assessments.progress(record),
     }
 }
 
@@ -105,7 +120,10 @@ pub(super) async fn show_preview(
     QueryParams(query): QueryParams<EvacuationQuery>,
 ) -> Result<Json<EvacuationPreview>, ApiError> {
     let scope = parse_scope(&state, query.cluster.as_deref(), query.zone)?;
-    Ok(Json(preview::build(&state, &scope).await))
+    let catalog = state.replica.catalog();
+    let current = catalog.evacuation(&scope).filter(|record| !record.is_over());
+    let current = current.map(|record| to_api(&state, record));
+    Ok(Json(preview::build(&state, &scope, current).await))
 }
 
 pub(super) async fn start(
@@ -125,7 +143,7 @@ pub(super) async fn start(
         return Err(ApiError::invalid("duration_seconds", rule));
     }
     let windows = join_all(BASELINE_WINDOWS.map(|seconds| observe_fleet(&state, &scope, seconds)));
-    let (mut preview, windows) = join(preview::build(&state, &scope), windows).await;
+    let (mut preview, windows) = join(preview::build(&state, &scope, None), windows).await;
     let evacuate = Evacuate {
         scope: scope.clone(),
         ramp_seconds,

@@ -13,6 +13,7 @@ use super::close_reason::{LinkCloseReason, check_limit};
 use super::evacuations::{self, EvacuationUpdates};
 use super::outgoing::{OutgoingQueue, hash};
 use causeway_catalog::{Catalog, CatalogEvent, EventReplay};
+use causeway_gateway_state::assessments::EvacuationAssessments;
 use causeway_gateway_state::evacuation::adapt_for_older_peer;
 use causeway_gateway_state::throttle::UpdateThrottle;
 use causeway_gateway_state::{ClusterReplica, GatewayState, LinkTable, ServiceViews, StateChange};
@@ -76,7 +77,12 @@ impl<'h> ServiceUpdates<'h> {
         self.endpoints.evacuations.protocol = protocol;
         if protocol < LINK_EVACUATIONS {
             // It may have been restored from a backup of an older release.
-            self.links.set_evacuated(self.peer.cluster.id, None, Default::default());
+            self.links.set_evacuated(
+                self.peer.cluster.id,
+                None,
+                Default::default(),
+                Default::default(),
+            );
         }
         self
     }
@@ -99,7 +105,7 @@ impl<'h> ServiceUpdates<'h> {
     /// Marks all services, after missed changes.
     pub(super) fn resync(&mut self, now: Instant) {
         self.exports.full_scan.schedule(now);
-        self.endpoints.evacuations.refresh(self.endpoints.replica);
+        self.endpoints.refresh_evacuations();
         self.endpoints.changed.extend(self.endpoints.used.keys());
         self.endpoints.throttle.schedule(now);
     }
@@ -453,6 +459,7 @@ struct EndpointUpdates<'h> {
     throttle: UpdateThrottle,
     to_send: BTreeSet<ServiceHandle>,
     evacuations: EvacuationUpdates,
+    assessments: &'h EvacuationAssessments,
 }
 
 impl<'h> EndpointUpdates<'h> {
@@ -467,7 +474,13 @@ impl<'h> EndpointUpdates<'h> {
             throttle: UpdateThrottle::new(ENDPOINTS_DELAY, ENDPOINTS_DELAY),
             to_send: BTreeSet::new(),
             evacuations: EvacuationUpdates::default(),
+            assessments: &state.assessments,
         }
+    }
+
+    /// Returns whether they have changed.
+    fn refresh_evacuations(&mut self) -> bool {
+        self.evacuations.refresh(self.replica, self.assessments, &self.peer.cluster.name)
     }
 
     /// Marks the endpoints of `name` as possibly changed, if the peer uses it.
@@ -490,7 +503,7 @@ impl<'h> EndpointUpdates<'h> {
         let current = |handle| version(&catalog, handle, &self.peer.cluster.name);
         let changed = self.used.iter().filter(|(handle, used)| used.version != current(**handle));
         self.changed.extend(changed.map(|(handle, _)| handle));
-        if self.evacuations.refresh(self.replica) {
+        if self.refresh_evacuations() {
             self.changed.extend(self.used.keys());
         }
         if !self.changed.is_empty() {
@@ -520,11 +533,15 @@ impl<'h> EndpointUpdates<'h> {
         }
         while let Some(handle) = self.to_send.pop_first() {
             let Some(used) = self.used.get_mut(&handle) else { continue };
-            used.version = version(&self.replica.catalog(), handle, &self.peer.cluster.name);
+            let catalog = self.replica.catalog();
+            used.version = version(&catalog, handle, &self.peer.cluster.name);
             let mut endpoints = self.services.endpoints_for(&self.peer.cluster.name, handle);
-            if let Some(evacuated) = self.evacuations.unsupported() {
+            if !self.evacuations.are_supported()
+                && let Some(export) = catalog.service_by_handle(handle)
+            {
+                let evacuated = self.services.evacuated(&catalog, &export.service);
                 let key = handle.0 ^ u64::from(self.peer.cluster.id.get());
-                adapt_for_older_peer(&mut endpoints, evacuated, key);
+                adapt_for_older_peer(&mut endpoints, &evacuated, key);
             }
             if endpoints.is_empty()
                 && used.sent_hash.is_none()

@@ -60,7 +60,12 @@ pub fn spawn_tasks(state: &GatewayState, peers: &ClusterPeers) {
     tasks.spawn_critical("missed policies", async move {
         stop.run_until_cancelled(Box::pin(missed_policies.catch_up())).await;
     });
-    tasks.spawn_critical("evacuations", super::evacuation::run(state.clone()));
+    tasks.spawn_critical("evacuations", super::evacuation::run(state.clone(), peers.clone()));
+    let assessments = state.assessments.clone();
+    let stop = tasks.token();
+    tasks.spawn_critical("assessments", async move {
+        stop.run_until_cancelled(assessments.keep_saved()).await;
+    });
     tasks.spawn_critical("virtual addresses", state.vips.clone().run(tasks.token()));
 }
 

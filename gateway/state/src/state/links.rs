@@ -1,5 +1,6 @@
 //! The soft state about linked clusters: their offers, the exports to them, and path health.
 
+use super::assessments::limited;
 use super::demand::RemoteDemand;
 use super::descriptions::DescriptionStore;
 use super::{ChangeFeed, ClusterReplica, DescriptionMap, StateChange};
@@ -10,7 +11,10 @@ use causeway_catalog::{Catalog, LinkRecord};
 use causeway_links::{
     EndpointCache, Exporter, ImportChange, ImportRules, PeerImports, RefusedOffer,
 };
-use causeway_model::{ClusterId, Epoch, EvacuatedShares, NodeId, Revision, ServiceName};
+use causeway_model::{
+    ClusterId, Epoch, EvacuatedShare, EvacuatedShares, NodeId, Revision, ServiceName,
+};
+use causeway_wire::evacuation::{PeerLimits, ServiceLimits};
 use causeway_wire::link::{Descriptions, UseServices};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -109,14 +113,20 @@ impl LinkTable {
         cluster: ClusterId,
         version: Option<(Revision, Revision)>,
         shares: EvacuatedShares,
+        mut limits: PeerLimits,
     ) {
+        let version = version.map(|(link, registry)| (link, registry, limits.version));
+        for evacuation in &mut limits.evacuations {
+            evacuation.services.sort();
+        }
         self.update_imports(cluster, |peer| {
             let mut change = ImportChange::default();
             if version.is_none() || version > peer.evacuated_version {
-                if peer.evacuated != shares {
+                if peer.evacuated != shares || peer.service_limits != limits.evacuations {
                     change.changed.extend(peer.imports.imports().map(|import| import.name()));
                 }
                 peer.evacuated = shares;
+                peer.service_limits = limits.evacuations;
                 peer.evacuated_version = version;
             }
             ((), change)
@@ -215,6 +225,7 @@ impl LinkTable {
             linked_at_startup,
             evacuated: EvacuatedShares::default(),
             evacuated_version: None,
+            service_limits: Vec::new(),
             clock_skew: None,
             release: None,
             refused: RefusedOffers::default(),
@@ -243,7 +254,9 @@ pub struct LinkedCluster {
     pub endpoints: EndpointCache,
     /// Its own evacuations.
     pub evacuated: EvacuatedShares,
-    evacuated_version: Option<(Revision, Revision)>,
+    /// The services that move less than that, sorted by name.
+    pub service_limits: Vec<ServiceLimits>,
+    evacuated_version: Option<(Revision, Revision, u64)>,
     /// The services offered to it.
     pub exporter: Exporter,
     /// Number of open control connections to each of its gateways.
@@ -263,6 +276,24 @@ pub struct LinkedCluster {
 }
 
 impl LinkedCluster {
+    /// Its own evacuations, as they apply to `service`.
+    pub(super) fn evacuated_for(
+        &self,
+        service: &ServiceName,
+    ) -> impl Iterator<Item = EvacuatedShare> {
+        self.evacuated.iter().filter_map(move |share| {
+            let limits = self.limits_of(share);
+            let found = limits.binary_search_by(|(name, _)| name.cmp(service));
+            limited(share.clone(), found.ok().map(|at| limits[at].1))
+        })
+    }
+
+    /// The services that move less than `share`, each with its highest percentage.
+    pub fn limits_of(&self, share: &EvacuatedShare) -> &[(ServiceName, u8)] {
+        let found = self.service_limits.iter().find(|limits| limits.zone == share.zone);
+        found.map(|limits| limits.services.as_slice()).unwrap_or_default()
+    }
+
     /// Takes a permit to write the cluster's facts to the registry, or returns when one is
     /// available.
     pub fn try_acquire_facts_write(&mut self, now: Instant) -> Result<(), Instant> {

@@ -101,6 +101,13 @@ impl ChangeFeed {
         self.broadcast(StateChange::Catalog);
     }
 
+    /// Reports that another share of the calls to `services` follows an evacuation. Links send
+    /// that along with the registry's evacuations.
+    pub(super) fn notify_evacuated_services(&self, services: Vec<ServiceName>) {
+        self.broadcast(StateChange::Catalog);
+        self.notify_services(services);
+    }
+
     /// Reports that other access policies than before are known to be outdated.
     pub(super) fn notify_policies(&self) {
         self.sessions.publish_catalog(CatalogPart::Policies);

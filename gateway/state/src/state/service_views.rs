@@ -10,6 +10,7 @@ mod scan;
 
 pub use platform_answers::PlatformView;
 
+use super::assessments::EvacuationAssessments;
 use super::links::LinkedClusterMap;
 use super::{ClusterReplica, LinkTable, LiveWorkloads, PlatformMirror, names_from, offered_ports};
 use candidate_cache::{CandidateCache, CandidateKey, ServiceCandidates, SourceVersions};
@@ -62,6 +63,7 @@ pub struct ServiceViews {
     pub(super) workloads: Arc<LiveWorkloads>,
     pub(super) platform: Arc<PlatformMirror>,
     pub(super) links: Arc<LinkTable>,
+    pub(super) assessments: Arc<EvacuationAssessments>,
     pub(super) candidates: CandidateCache,
 }
 
@@ -156,8 +158,9 @@ impl ServiceViews {
     ) -> MergedOffers {
         let local = self.local_offer(catalog, sources.presence, keys, name, requester, rules);
         let shared = catalog.links().filter(|link| !link.paused && !link.peer_paused);
-        let peers =
-            shared.filter_map(|link| peer_offer(catalog, sources.peers, link, name, requester));
+        let peers = shared.filter_map(|link| {
+            peer_offer(catalog, &self.assessments, sources.peers, link, name, requester)
+        });
         merge_by_link_order(name, self.replica.node.cluster(), local, peers, requester.locality)
     }
 
@@ -173,7 +176,8 @@ impl ServiceViews {
         let service = catalog.service(name)?;
         let (healthy, total) = presence.counts(name);
         let stays = rules.as_deref().is_some_and(PlatformRules::is_node_local);
-        let evacuated = if stays { EvacuatedShares::default() } else { self.evacuated(catalog) };
+        let evacuated =
+            if stays { EvacuatedShares::default() } else { self.evacuated(catalog, name) };
         let shared = self.local_candidates(catalog, presence, service, requester.locality, rules);
         let candidates = shared
             .endpoints
@@ -195,9 +199,9 @@ impl ServiceViews {
         })
     }
 
-    /// The evacuations of this cluster.
-    fn evacuated(&self, catalog: &Catalog) -> EvacuatedShares {
-        catalog.evacuated(&self.replica.node.cluster().name).collect()
+    /// The evacuations of this cluster, as they apply to `name`.
+    pub fn evacuated(&self, catalog: &Catalog, name: &ServiceName) -> EvacuatedShares {
+        self.assessments.shares(catalog, &self.replica.node.cluster().name, name).collect()
     }
 
     /// Whether the platform keeps the calls to `name` on the caller's node.
@@ -228,7 +232,9 @@ impl ServiceViews {
         let build = || {
             let mut all = local_endpoints(presence, name, |other| locality.distance(other));
             if let Some(rules) = rules {
-                all = rules.restrict_evacuated(all, &self.evacuated(catalog));
+                // Without the service's limits, which change while the result is cached.
+                let evacuated = catalog.evacuated(&self.replica.node.cluster().name).collect();
+                all = rules.restrict_evacuated(all, &evacuated);
             }
             all.sort_unstable_by_key(|(attributes, _)| attributes.rank());
             Arc::new(ServiceCandidates {
@@ -301,7 +307,7 @@ impl ServiceViews {
         if let Some(mut rules) = PlatformRules::new(&platform, &export.service, None) {
             candidates = rules.restrict_local(candidates);
         }
-        let evacuated = self.evacuated(&catalog);
+        let evacuated = self.evacuated(&catalog, &export.service);
         endpoint_views(
             &keys,
             evacuated_subset(candidates, seed, MAX_LINK_ENDPOINTS, &evacuated, zone_of),
@@ -341,6 +347,7 @@ fn count(n: usize) -> u32 {
 
 fn peer_offer(
     catalog: &Catalog,
+    assessments: &EvacuationAssessments,
     peers: &LinkedClusterMap,
     link: &LinkRecord,
     name: &ServiceName,
@@ -353,8 +360,10 @@ fn peer_offer(
     }
     let stale = peer.imports.stale_for(Instant::now());
     let endpoints = peer.endpoints.get(import.handle()).unwrap_or_default();
-    let evacuated =
-        catalog.evacuated(&link.peer.name).chain(peer.evacuated.iter().cloned()).collect();
+    let evacuated = assessments
+        .shares(catalog, &link.peer.name, name)
+        .chain(peer.evacuated_for(name))
+        .collect();
     let endpoints = select_endpoints(endpoints, requester, &evacuated);
     let offer = Offer { cluster: link.peer.clone(), evacuated, ..import.offer(stale, &endpoints) };
     let may_merge = match &link.merge_namespaces {

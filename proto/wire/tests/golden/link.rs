@@ -3,7 +3,7 @@
 use crate::messages::Examples;
 use crate::values::*;
 use causeway_model::{Epoch, NodeId, Revision, ServiceHandle, WorkloadId};
-use causeway_wire::evacuation::PeerEvacuations;
+use causeway_wire::evacuation::{PeerEvacuations, PeerLimits, ServiceLimits};
 use causeway_wire::federation::*;
 use causeway_wire::link::*;
 
@@ -56,12 +56,25 @@ pub(crate) fn messages() -> Examples<LinkMessage> {
         .with("routes", routes())
         .with("descriptions", descriptions())
         .with("evacuations", evacuations())
+        .with("evacuations-with-limits", PeerEvacuations { limits: limits(), ..evacuations() })
+}
+
+fn limits() -> PeerLimits {
+    let services = vec![(parsed("pay.shop"), 20)];
+    PeerLimits {
+        version: 70_000,
+        evacuations: vec![ServiceLimits { zone: Some("AD-1".into()), services }],
+    }
 }
 
 fn evacuations() -> PeerEvacuations {
     let shares = [(None, 30), (Some("AD-1".to_owned()), 100)];
     let shares = shares.map(|(zone, percent)| causeway_model::EvacuatedShare { zone, percent });
-    PeerEvacuations { revision: Revision(300), shares: shares.into_iter().collect() }
+    PeerEvacuations {
+        revision: Revision(300),
+        shares: shares.into_iter().collect(),
+        limits: PeerLimits::default(),
+    }
 }
 
 fn descriptions() -> Descriptions {

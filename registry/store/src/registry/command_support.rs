@@ -51,6 +51,12 @@ impl Registry {
         self.inner.commands.borrow().defaults(node)
     }
 
+    /// Whether `node` last announced a release from before the format `version`.
+    pub fn lacks_format(&self, node: NodeId, version: u16) -> bool {
+        let support = self.inner.commands.borrow();
+        CommandBody::format_number(version).is_some_and(|number| support.lacks(node, number))
+    }
+
     /// Checks that the members support the command.
     pub(super) async fn check_supported(
         &self,

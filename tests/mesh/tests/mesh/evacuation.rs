@@ -1,6 +1,8 @@
 //! Evacuations under load. The records of the clients and servers show where calls went.
 
+mod progress;
 mod rollback;
+mod services;
 pub(crate) mod workloads;
 
 use causeway_test_mesh::{CommandOutput, Mesh, SOON, wait_for, wait_until};
@@ -14,7 +16,7 @@ pub(crate) fn run(mesh: &Mesh, context: &str, line: &str) -> CommandOutput {
 }
 
 #[track_caller]
-fn query(mesh: &Mesh, context: &str, line: &str) -> Value {
+pub(crate) fn query(mesh: &Mesh, context: &str, line: &str) -> Value {
     serde_json::from_str(&run(mesh, context, &format!("{line} -o json")).ok()).unwrap()
 }
 
@@ -166,12 +168,24 @@ fn callers_avoid_a_cluster_that_does_not_answer_also_after_restarts() {
 
 /// Waits until the evacuation is rolled back, and returns the reason.
 #[track_caller]
-fn wait_rollback(mesh: &Mesh, context: &str) -> String {
-    let limit = causeway_test_mesh::within(std::time::Duration::from_secs(30));
+pub(crate) fn wait_rollback(mesh: &Mesh, context: &str) -> String {
+    let limit = causeway_test_mesh::within(std::time::Duration::from_secs(45));
     let (reason, took) = wait_for(limit, "the evacuation is rolled back", || {
         Some(query(mesh, context, "status")["evacuations"][0]["reason"].as_str()?.to_owned())
     });
     println!("rolled back after {took:?}: {reason}");
     assert!(run(mesh, context, "audit").ok().contains(&reason));
     reason
+}
+
+/// Waits until the first evacuation has [`PAY`] in `state`, and returns that entry.
+#[track_caller]
+pub(crate) fn wait_restricted(mesh: &Mesh, context: &str, state: &str) -> Value {
+    let limit = causeway_test_mesh::within(std::time::Duration::from_secs(45));
+    let (service, took) = wait_for(limit, &format!("{PAY} is {state} in {context}"), || {
+        let service = query(mesh, context, "evacuations")[0]["services"][0].clone();
+        (service["service"] == PAY && service["state"] == state).then_some(service)
+    });
+    println!("after {took:?}: {service}");
+    service
 }

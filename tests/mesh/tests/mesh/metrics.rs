@@ -12,10 +12,11 @@ use std::net::UdpSocket;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-const PAGES: [&str; 4] = [
+const PAGES: [&str; 5] = [
     include_str!("../../../../docs/compression.md"),
     include_str!("../../../../docs/throughput.md"),
     include_str!("../../../../docs/metrics.md"),
+    include_str!("../../../../docs/evacuation.md"),
     include_str!("../../../../docs/traffic-metrics.md"),
 ];
 
@@ -26,6 +27,10 @@ const AFTER_OTHER_EVENTS: &[&str] = &[
     "causeway_compression_saved_bytes_total",
     "causeway_dns_refused_total",
     "causeway_dns_upstream_failures_total",
+    "causeway_evacuation_ratio",
+    "causeway_evacuation_rollback_timestamp_seconds",
+    "causeway_evacuation_safe_to_stop",
+    "causeway_evacuation_services",
     "causeway_sidecar_balance_ejections_total",
     "causeway_sidecar_balance_retries_total",
     "causeway_traffic_broken_connections_total",

@@ -2,10 +2,13 @@
 
 use super::MAX_NAMES;
 use causeway_api::text::{join_limited, pluralize};
-use causeway_api::{ApiWarning, EvacuatedService, EvacuationEffect, EvacuationPreview};
+use causeway_api::{
+    ApiWarning, EvacuatedService, EvacuationEffect, EvacuationInfo, EvacuationPreview,
+    RestrictedService,
+};
 use causeway_gateway_state::GatewayState;
 use causeway_gateway_state::evacuation::{
-    FleetObservation, ServicePlacement, locate_services, observe_fleet,
+    FleetObservation, OpenCalls, ServicePlacement, ignores_limits, locate_all, observe_fleet,
 };
 use causeway_gateway_state::telemetry::link_queries::LinkQueryError;
 use causeway_model::{EvacuationScope, ServiceName};
@@ -21,12 +24,25 @@ const MIN_WINDOW: u32 = 4;
 const OLDER_RELEASE: &str = "0.1.0";
 const PINNED: &str = "calls that a route or a name pins to the cluster stay";
 
-pub(super) async fn build(state: &GatewayState, scope: &EvacuationScope) -> EvacuationPreview {
+pub(super) async fn build(
+    state: &GatewayState,
+    scope: &EvacuationScope,
+    current: Option<EvacuationInfo>,
+) -> EvacuationPreview {
     let observed = observe_fleet(state, scope, WINDOW).await;
-    let names = service_names(state, scope);
-    let places = locate_services(&state.services, scope, &names).await;
-    let mut services: Vec<_> =
-        places.iter().map(|(name, place)| describe(state, name, place, &observed)).collect();
+    let mut services = Vec::new();
+    for (name, place) in locate_all(&state.services, scope).await {
+        let mut service = describe(state, &name, &place, &observed);
+        if scope.cluster == state.replica.node.cluster().name {
+            let open = OpenCalls::of(&state.telemetry, &place.instances);
+            service.open_connections = (open.unknown == 0).then_some(open.count);
+        }
+        let mut restricted = current.iter().flat_map(|current| &current.services);
+        if let Some(restricted) = restricted.find(|other| other.service == service.service) {
+            add_restriction(&mut service, restricted);
+        }
+        services.push(service);
+    }
     services.sort_by(|a, b| {
         let moves =
             (a.effect == EvacuationEffect::Moves).cmp(&(b.effect == EvacuationEffect::Moves));
@@ -37,18 +53,20 @@ pub(super) async fn build(state: &GatewayState, scope: &EvacuationScope) -> Evac
         zone: scope.zone.clone(),
         services,
         evacuation: None,
+        current,
         warnings: warnings(state, scope, &observed),
     }
 }
 
-fn service_names(state: &GatewayState, scope: &EvacuationScope) -> Vec<ServiceName> {
-    let Some(peer) = state.replica.catalog().link(&scope.cluster).map(|link| link.peer.id) else {
-        return state.workloads.read().presence.services().cloned().collect();
-    };
-    let names = state
-        .links
-        .with_peer(peer, |linked| linked.imports.imports().map(|import| import.name()).collect());
-    names.unwrap_or_default()
+fn add_restriction(service: &mut EvacuatedService, restricted: &RestrictedService) {
+    let RestrictedService { state, percent, reason, .. } = restricted;
+    if *percent == 0 {
+        service.effect = EvacuationEffect::Stays.into();
+    } else if *percent < 100 && service.effect == EvacuationEffect::Moves {
+        service.effect = EvacuationEffect::Partly.into();
+    }
+    let reason = reason.as_deref().unwrap_or_default();
+    service.notes.push(format!("{state}, {percent}% moved, because {reason}"));
 }
 
 fn obstacle(other_copy: OtherCopy) -> Option<&'static str> {
@@ -95,6 +113,9 @@ fn describe(
         true if notes.is_empty() => EvacuationEffect::Moves,
         true => EvacuationEffect::Partly,
     };
+    for other in place.evacuated_destinations.iter().take(MAX_NAMES) {
+        notes.push(format!("calls can go to {other}, although it is evacuated"));
+    }
     let load = observed.load.get(name);
     let rate = |count: Option<u64>| count.unwrap_or(0) as f64 / f64::from(observed.seconds);
     EvacuatedService {
@@ -105,6 +126,7 @@ fn describe(
         destinations: place.destinations.iter().map(ToString::to_string).collect(),
         calls_per_second: rate(load.map(|load| load.calls_inside)),
         bytes_per_second: rate(load.map(|load| load.bytes_inside)),
+        open_connections: None,
         notes,
     }
 }
@@ -133,6 +155,18 @@ fn warnings(
             message += &format!("; its callers {callers}");
         }
         warn(reason, &name, message);
+    }
+    let mut callers = vec![state.replica.node.cluster().id];
+    if scope.cluster == *own {
+        callers.extend(state.replica.catalog().links().map(|link| link.peer.id));
+    }
+    for cluster in callers.into_iter().filter(|cluster| ignores_limits(state, *cluster)) {
+        let name = state.replica.cluster_name(cluster);
+        let message = format!(
+            "gateways of {name} run release 0.2 and move all services alike, so the errors of one \
+             service there undo the whole evacuation: upgrade them, or use --no-rollback"
+        );
+        warn("older-release", &name, message);
     }
     let live = state.workloads.read();
     let older =

@@ -3,8 +3,8 @@
 //! Each step is a commit, so a new leader continues from there, and a ramp stops while the registry
 //! could not undo it. Without an evacuation, no timer runs.
 
-use super::observation::observe_fleet;
-use super::rollback::{RollbackCheck, WINDOW};
+use super::supervisor::EvacuationSupervisor;
+use crate::ClusterPeers;
 use crate::state::GatewayState;
 use crate::state::replica::ClusterReplica;
 use causeway_catalog::{AdvanceEvacuation, EvacuationRecord, UndoCause, UndoEvacuation};
@@ -17,9 +17,11 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 const STEPS: u8 = 10;
 /// How often errors and the expiry are checked, which is the resolution of the statistics.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// With more evacuations, checks are less frequent, because linked clusters limit their answers.
+const CHECKS_PER_INTERVAL: usize = 4;
 
 /// Keeps one task running for each current evacuation, until shutdown.
-pub(crate) async fn run(state: GatewayState) {
+pub(crate) async fn run(state: GatewayState, peers: ClusterPeers) {
     let mut watch = state.replica.registry.watch();
     let stop = state.tasks.token();
     let mut running = BTreeMap::new();
@@ -29,7 +31,7 @@ pub(crate) async fn run(state: GatewayState) {
         for record in catalog.evacuations().filter(|record| !record.is_over()) {
             let guard = before.remove(&record.generation).unwrap_or_else(|| {
                 let end = stop.child_token();
-                let work = drive(state.clone(), record.clone());
+                let work = drive(state.clone(), peers.clone(), record.clone());
                 let guard = end.clone().drop_guard();
                 state.tasks.spawn("evacuation", async move {
                     end.run_until_cancelled(Box::pin(work)).await;
@@ -45,8 +47,8 @@ pub(crate) async fn run(state: GatewayState) {
     }
 }
 
-async fn drive(state: GatewayState, record: EvacuationRecord) {
-    tokio::join!(ramp(&state.replica, &record), supervise(&state, &record));
+async fn drive(state: GatewayState, peers: ClusterPeers, record: EvacuationRecord) {
+    tokio::join!(ramp(&state.replica, &record), supervise(&state, &peers, &record));
 }
 
 fn current_percent(replica: &ClusterReplica, record: &EvacuationRecord) -> u8 {
@@ -78,34 +80,38 @@ async fn ramp(replica: &ClusterReplica, record: &EvacuationRecord) {
     }
 }
 
-/// Undoes the evacuation when it expires or errors rise.
-async fn supervise(state: &GatewayState, record: &EvacuationRecord) {
+/// Checks the services, and undoes the evacuation when it expires or fails as a whole.
+async fn supervise(state: &GatewayState, peers: &ClusterPeers, record: &EvacuationRecord) {
     let replica = &state.replica;
-    let settings = &record.settings;
-    let own = replica.node.cluster().id;
-    let limit = settings.max_error_increase;
-    let mut check = limit.map(|limit| RollbackCheck::new(own, &settings.baseline, limit));
-    if record.undone.is_some() || check.is_none() && settings.expires_at.is_none() {
+    if record.undone.is_some() {
         return;
     }
     let began = Instant::now();
+    let mut leading = None;
     loop {
-        if replica.is_leader() {
-            if settings.expires_at.is_some_and(|at| at <= unix_now()) {
-                undo(replica, record, UndoCause::Expired).await;
-            } else if let Some(check) = &mut check {
-                let elapsed = u32::try_from(began.elapsed().as_secs()).unwrap_or(WINDOW);
-                let observed =
-                    observe_fleet(state, &settings.scope, elapsed.clamp(4, WINDOW)).await;
-                let percent = current_percent(replica, record);
-                if let Some((cluster, what)) = check.judge(Instant::now(), percent, &observed) {
-                    let why = format!("{what}, as seen in {}", replica.cluster_name(cluster));
-                    undo(replica, record, UndoCause::RolledBack(why)).await;
-                }
+        if !replica.is_leader() {
+            leading = None;
+        } else if record.settings.expires_at.is_some_and(|at| at <= unix_now()) {
+            undo(replica, record, UndoCause::Expired).await;
+        } else {
+            let mut supervisor = match leading.take() {
+                Some(supervisor) => supervisor,
+                None => Box::pin(EvacuationSupervisor::new(state, record)).await,
+            };
+            let current =
+                EvacuationRecord { percent: current_percent(replica, record), ..record.clone() };
+            if let Some(why) = Box::pin(supervisor.check(peers, &current, began.elapsed())).await {
+                undo(replica, record, UndoCause::RolledBack(why)).await;
             }
+            leading = Some(supervisor);
         }
-        sleep(CHECK_INTERVAL).await;
+        sleep(check_interval(replica)).await;
     }
+}
+
+fn check_interval(replica: &ClusterReplica) -> Duration {
+    let checked = replica.catalog().evacuations().filter(|record| record.undone.is_none()).count();
+    CHECK_INTERVAL * u32::try_from(checked.div_ceil(CHECKS_PER_INTERVAL).max(1)).unwrap_or(1)
 }
 
 async fn undo(replica: &ClusterReplica, record: &EvacuationRecord, cause: UndoCause) {

@@ -4,10 +4,11 @@ use super::placement::{ServicePlacement, cluster_id, locate_services};
 use crate::state::GatewayState;
 use crate::state::telemetry::QueryThreads;
 use crate::state::telemetry::link_queries::LinkQueryError;
+use crate::verdict::MIN_EVIDENCE;
 use causeway_model::{ClusterFacts, ClusterId, EvacuationScope, ServiceName};
 use causeway_wire::evacuation::{
-    AskEvacuationReport, CallOutcomes, EvacuationReport, LINK_EVACUATIONS, MAX_REPORTED_SERVICES,
-    ServiceOutcomes,
+    AskEvacuationReport, CallOutcomes, CallSample, EvacuationReport, LINK_EVACUATIONS,
+    MAX_REPORTED_SERVICES, OtherCopy, ServiceOutcomes,
 };
 use causeway_wire::telemetry::links::LinkQuery;
 use causeway_wire::telemetry::{ResponsibleParty, TrafficCounts, WaitingRequests};
@@ -40,6 +41,11 @@ impl StalledRequests {
         }
     }
 
+    /// The overdue requests that can only be in the evacuated zone.
+    fn overdue_inside(&self) -> u64 {
+        self.overdue.saturating_sub(self.outside).min(self.inside)
+    }
+
     /// The overdue requests that can only be in other zones.
     fn overdue_elsewhere(&self) -> u64 {
         self.overdue.saturating_sub(self.inside).min(self.outside)
@@ -53,8 +59,10 @@ pub struct ObservedService {
     pub calls_inside: u64,
     /// Their bytes.
     pub bytes_inside: u64,
-    /// The calls at all other endpoints.
-    pub(super) outside: CallOutcomes,
+    /// How the calls to the current endpoints there fared.
+    pub(super) inside: CallSample,
+    /// The calls of this cluster's callers to other clusters than the evacuated one.
+    other_clusters: TrafficCounts,
     outcomes: ServiceOutcomes,
     stalled: StalledRequests,
     /// Whether any call entered or left this cluster.
@@ -72,6 +80,22 @@ pub struct FleetObservation {
     pub services: BTreeMap<ServiceName, BTreeMap<ClusterId, ServiceOutcomes>>,
     /// The linked clusters that did not answer.
     pub missing: BTreeMap<ClusterId, LinkQueryError>,
+}
+
+impl FleetObservation {
+    /// Whether the callers of any cluster can use another copy of `service`.
+    pub(super) fn has_other_copy(&self, service: &ServiceName) -> bool {
+        let mut clusters = self.services.get(service).into_iter().flatten();
+        clusters.any(|(_, outcomes)| outcomes.other_copy == OtherCopy::Available)
+    }
+}
+
+/// Everything that one check of an evacuation looks at.
+pub(super) struct FleetWindows {
+    pub(super) short: FleetObservation,
+    pub(super) long: FleetObservation,
+    /// All services with endpoints in the evacuated place, also those without traffic.
+    pub(super) places: BTreeMap<ServiceName, ServicePlacement>,
 }
 
 /// Observes the last `seconds` in this cluster, and in the linked ones outside `scope`.
@@ -165,8 +189,11 @@ pub async fn report_to_peer(
         if !is_exported(state, &name, asker.id) {
             outcomes.servers = CallOutcomes::default();
         }
+        // The asker sees the calls to its own endpoints, and must not see those of third clusters.
+        outcomes.elsewhere = sample(&observed.other_clusters);
         if is_far && !observed.crosses_links {
             // These calls would have stayed here anyway.
+            outcomes.elsewhere = CallSample::default();
             outcomes.callers.failed_elsewhere = 0;
             outcomes.servers.failed_elsewhere = 0;
         }
@@ -174,8 +201,9 @@ pub async fn report_to_peer(
             services.push((name, outcomes));
         }
     }
-    services
-        .sort_by_key(|(_, outcomes)| Reverse(outcomes.callers.failed.max(outcomes.servers.failed)));
+    services.sort_by_key(|(_, outcomes)| {
+        Reverse(outcomes.callers.failed.max(outcomes.servers.failed).max(outcomes.elsewhere.shed))
+    });
     services.truncate(MAX_REPORTED_SERVICES);
     EvacuationReport { services }
 }
@@ -204,7 +232,9 @@ async fn observe(
         if key.caller_cluster == own && places.contains_key(&key.service) {
             let is_elsewhere = key.cluster.is_some() && key.cluster != evacuated;
             add_calls(&mut service.outcomes.callers, counts, is_elsewhere);
-            if key.cluster == Some(own) && !is_elsewhere {
+            if is_elsewhere {
+                service.other_clusters.add(counts);
+            } else if key.cluster == Some(own) {
                 service.stalled.overdue += u64::from(counts.waiting.overdue);
             }
         }
@@ -230,6 +260,8 @@ impl ObservedService {
             self.outcomes.other_copy = place.other_copy;
             self.outcomes.is_pinned = place.is_pinned;
         }
+        let mut inside = TrafficCounts::default();
+        let mut outside = TrafficCounts::default();
         let store = state.telemetry.store();
         for (key, counts) in store.endpoints(name, &store.span(seconds, state.telemetry.now())) {
             let in_cluster = Some(key.cluster) == evacuated;
@@ -241,7 +273,10 @@ impl ObservedService {
                 self.calls_inside = self.calls_inside.saturating_add(calls(&counts));
                 self.bytes_inside = self.bytes_inside.saturating_add(bytes);
             } else {
-                add_calls(&mut self.outside, &counts, true);
+                outside.add(&counts);
+            }
+            if in_cluster && place.is_some_and(|place| place.instances.contains(&key.workload)) {
+                inside.add(&counts);
             }
             if key.cluster == state.replica.node.cluster().id {
                 add_calls(&mut self.outcomes.servers, &counts, !is_inside);
@@ -253,6 +288,33 @@ impl ObservedService {
         }
         let failed = &mut self.outcomes.callers.failed_elsewhere;
         *failed = failed.saturating_add(self.stalled.overdue_elsewhere());
+        let hanging = u32::try_from(self.stalled.overdue_inside()).unwrap_or(u32::MAX);
+        inside.waiting.overdue = inside.waiting.overdue.max(hanging);
+        if outside.failed_requests.saturating_add(outside.shed_requests)
+            > outside.failed_connections
+        {
+            // Callers soon avoid a failing HTTP port, so the other ports would hide its failures.
+            inside.connections = 0;
+        }
+        self.inside = sample(&inside);
+        self.outcomes.elsewhere = sample(&outside);
+    }
+}
+
+fn sample(counts: &TrafficCounts) -> CallSample {
+    let millis = |percent| {
+        if counts.latency.count() < MIN_EVIDENCE {
+            return 0;
+        }
+        let latency = counts.latency.percentile(percent).unwrap_or_default();
+        u32::try_from(latency.as_millis()).unwrap_or(u32::MAX)
+    };
+    CallSample {
+        calls: calls(counts),
+        failed: failures(counts),
+        shed: counts.shed_requests.min(counts.requests),
+        p50_ms: millis(50),
+        p90_ms: millis(90),
     }
 }
 

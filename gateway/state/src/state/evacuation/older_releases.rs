@@ -1,9 +1,29 @@
-//! Expresses evacuations as endpoint health, for releases that do not know them.
+//! Evacuations with older releases.
 //!
-//! Such a receiver moves all its calls to a service at once, at its own point of the ramp.
+//! Release 0.1 gets them as endpoint health, and moves all its calls to a service at once, at its
+//! own point of the ramp. Gateways of release 0.2 move all services alike.
 
-use causeway_model::{EvacuatedShares, Health, WorkloadId};
+use crate::state::GatewayState;
+use causeway_model::{ClusterId, EvacuatedShares, GatewayRole, Health, WorkloadId};
+use causeway_wire::evacuation::LINK_EVACUATIONS;
 use causeway_wire::view::{EndpointView, Offer, ServiceView};
+
+/// The format version of the first release that limits single services.
+const LIMITS_FORMAT: u16 = 5;
+
+/// Whether this or a linked `cluster` has gateways that cannot hold or roll back one service.
+pub fn ignores_limits(state: &GatewayState, cluster: ClusterId) -> bool {
+    let replica = &state.replica;
+    if cluster != replica.node.cluster().id {
+        let link = state.telemetry.links.link_connection(cluster);
+        return link.is_ok_and(|link| link.protocol == LINK_EVACUATIONS);
+    }
+    replica.gateways().iter().any(|gateway| {
+        gateway.role == GatewayRole::Gateway
+            && gateway.node != replica.node.id()
+            && replica.registry.lacks_format(gateway.node, LIMITS_FORMAT)
+    })
+}
 
 /// Marks the evacuated `endpoints` as draining. A linked cluster's sidecars that have no others
 /// then let this cluster's gateways pick one. `key` identifies the receiver and the service.

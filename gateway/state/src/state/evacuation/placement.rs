@@ -4,8 +4,7 @@ use crate::state::service_views::{OfferSources, ServiceViews};
 use causeway_catalog::Catalog;
 use causeway_links::MergedOffers;
 use causeway_model::{
-    ClusterId, ClusterName, EvacuatedShares, EvacuationScope, Health, PortKey, ServiceName,
-    VipName, WorkloadId,
+    ClusterId, ClusterName, EvacuationScope, Health, PortKey, ServiceName, VipName, WorkloadId,
 };
 use causeway_wire::evacuation::OtherCopy;
 use causeway_wire::view::Offer;
@@ -31,6 +30,14 @@ pub struct ServicePlacement {
     pub is_pinned: bool,
     /// Whether the platform keeps calls on the caller's node.
     pub is_node_local: bool,
+    /// The other evacuated places that get its calls, for lack of a better one.
+    pub evacuated_destinations: BTreeSet<EvacuationScope>,
+    /// The known instances in the evacuated zone or cluster.
+    pub instances: BTreeSet<WorkloadId>,
+    /// Whether any endpoint there is healthy.
+    pub(super) is_healthy_inside: bool,
+    /// Whether calls can move without leaving the evacuated cluster.
+    has_other_zone: bool,
     /// The known instances in the other zones of the evacuated cluster.
     pub(super) other_zones: BTreeSet<WorkloadId>,
 }
@@ -43,8 +50,26 @@ struct EndpointGroup {
     healthy: u32,
 }
 
+/// The placement of all services that have endpoints in `scope`.
+pub async fn locate_all(
+    views: &ServiceViews,
+    scope: &EvacuationScope,
+) -> BTreeMap<ServiceName, ServicePlacement> {
+    locate_services(views, scope, &service_names(views, &scope.cluster)).await
+}
+
+fn service_names(views: &ServiceViews, cluster: &ClusterName) -> Vec<ServiceName> {
+    let Some(peer) = views.replica.catalog().link(cluster).map(|link| link.peer.id) else {
+        return views.workloads.read().presence.services().cloned().collect();
+    };
+    let names = views
+        .links
+        .with_peer(peer, |linked| linked.imports.imports().map(|import| import.name()).collect());
+    names.unwrap_or_default()
+}
+
 /// The placement of those of `names` that have endpoints in `scope`.
-pub async fn locate_services(
+pub(super) async fn locate_services(
     views: &ServiceViews,
     scope: &EvacuationScope,
     names: &[ServiceName],
@@ -61,7 +86,7 @@ pub async fn locate_services(
         {
             let pinned_name =
                 VipName { service: name.clone(), cluster: Some(scope.cluster.clone()) };
-            place.is_pinned = !place.destinations.contains(&scope.cluster)
+            place.is_pinned = !place.has_other_zone
                 && (pinned.contains(name) || catalog.vip(&pinned_name).is_some());
             place.is_node_local =
                 scope.cluster == views.replica.node.cluster().name && views.is_node_local(name);
@@ -88,52 +113,103 @@ fn pinned_by_routes(catalog: &Catalog, cluster: &ClusterName) -> BTreeSet<Servic
         .collect()
 }
 
+/// Which evacuations apply to an endpoint. As in sidecars, calls use the lowest that works.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct AvoidanceRank {
+    by_zone: bool,
+    by_cluster: bool,
+}
+
+impl AvoidanceRank {
+    /// The rank in `zone` of `offer`, once `scope` and all other evacuations are complete.
+    fn new(scope: &EvacuationScope, offer: &Offer, zone: &str) -> Self {
+        let is_evacuated = |zone: Option<&str>| {
+            (offer.cluster.name == scope.cluster && scope.zone.as_deref() == zone)
+                || offer.evacuated.iter().any(|share| share.zone.as_deref() == zone)
+        };
+        Self { by_zone: is_evacuated(Some(zone)), by_cluster: is_evacuated(None) }
+    }
+}
+
+/// Endpoints outside the evacuated place.
+struct OtherEndpoints<'a> {
+    offer: &'a Offer,
+    group: EndpointGroup,
+    rank: AvoidanceRank,
+}
+
 fn locate(
     scope: &EvacuationScope,
     sources: &OfferSources<'_>,
     merged: &MergedOffers,
 ) -> ServicePlacement {
     let mut place = ServicePlacement::default();
-    let mut has_others = false;
-    let mut has_healthy = false;
-    let mut ports = BTreeSet::new();
-    // Callers prefer an evacuated cluster to an evacuated zone.
-    let tolerated = u8::from(scope.zone.is_some());
+    let mut others = Vec::new();
+    let mut inside = AvoidanceRank { by_zone: true, by_cluster: true };
     for offer in &merged.view.offers {
         let is_evacuated = offer.cluster.name == scope.cluster;
-        let before = place.replacements;
-        for group in endpoint_groups(sources, &merged.view.name, offer) {
+        for mut group in endpoint_groups(sources, &merged.view.name, offer) {
+            let rank = AvoidanceRank::new(scope, offer, &group.zone);
+            if offer.stale_for.is_some() {
+                group.healthy = 0;
+            }
             if is_evacuated && scope.zone.as_ref().is_none_or(|zone| *zone == group.zone) {
                 place.inside = place.inside.saturating_add(group.total);
+                place.instances.extend(group.instance);
+                place.is_healthy_inside |= group.healthy > 0;
+                inside = inside.min(rank);
                 continue;
             }
             if is_evacuated {
                 place.other_zones.extend(group.instance);
             }
-            let healthy = if offer.stale_for.is_some() { 0 } else { group.healthy };
-            has_others = true;
-            has_healthy |= healthy > 0;
-            if offer.evacuated.avoidance(&group.zone, EvacuatedShares::FIRST_DRAW) <= tolerated {
-                place.replacements = place.replacements.saturating_add(healthy);
-            }
+            others.push(OtherEndpoints { offer, group, rank });
         }
         if is_evacuated {
             place.missing_ports.extend(offer.ports.iter().map(|port| port.key()));
         }
-        if place.replacements > before {
-            place.destinations.push(offer.cluster.name.clone());
-            ports.extend(offer.ports.iter().map(|port| port.key()));
-        }
     }
-    place.missing_ports.retain(|port| !ports.contains(port));
+    let has_others = !others.is_empty();
+    others.retain(|other| other.group.healthy > 0);
+    place.add_destinations(scope, &others, inside);
     place.other_copy = match place.replacements {
         1.. => OtherCopy::Available,
-        0 if has_healthy => OtherCopy::Evacuated,
+        0 if !others.is_empty() => OtherCopy::Evacuated,
         0 if has_others => OtherCopy::Unhealthy,
         0 if merged.conflicts.is_empty() => OtherCopy::Missing,
         0 => OtherCopy::NotMerged,
     };
     place
+}
+
+impl ServicePlacement {
+    /// Finds those of the `healthy` endpoints that calls prefer to the rank `inside`.
+    fn add_destinations(
+        &mut self,
+        scope: &EvacuationScope,
+        healthy: &[OtherEndpoints<'_>],
+        inside: AvoidanceRank,
+    ) {
+        let best = healthy.iter().map(|other| other.rank).fold(inside, Ord::min);
+        for OtherEndpoints { offer, group, rank } in healthy {
+            let cluster = &offer.cluster.name;
+            if *rank == best && (rank.by_zone || rank.by_cluster) {
+                let zone = rank.by_zone.then(|| group.zone.clone());
+                self.evacuated_destinations
+                    .insert(EvacuationScope { cluster: cluster.clone(), zone });
+            }
+            if *rank >= inside {
+                continue;
+            }
+            self.has_other_zone |= *cluster == scope.cluster;
+            self.missing_ports.retain(|port| offer.ports.protocol(*port).is_none());
+            if *rank == best {
+                self.replacements = self.replacements.saturating_add(group.healthy);
+                self.destinations.push(cluster.clone());
+            }
+        }
+        self.destinations.dedup();
+    }
 }
 
 /// All endpoints behind `offer`, which itself has only a subset.

@@ -2,6 +2,7 @@
 
 use crate::GatewayState;
 use crate::disk::DiskSpace;
+use causeway_api::RestrictionState;
 use causeway_catalog::UndoCause;
 use causeway_identity::{CaSummary, CertificateDer, not_after};
 use causeway_model::{ClusterId, ClusterName, NodeId};
@@ -198,9 +199,30 @@ fn evacuations(state: &GatewayState, gauges: &mut GaugeSet) {
         let scope = &record.settings.scope;
         let labels = labels(&scope.cluster, &scope.zone, &state.replica.node.cluster().name);
         gauges.set_for(&labels, "evacuation_ratio", help, f64::from(record.percent) / 100.0);
-        if let Some((at, UndoCause::RolledBack(_))) = record.undone {
-            let help = "When an evacuation was undone because of errors";
+        let services = state.assessments.restricted_services(record);
+        let rolled_back =
+            services.iter().filter(|service| service.state == RestrictionState::RolledBack);
+        let latest_rollback = match record.undone {
+            Some((at, UndoCause::RolledBack(_))) => Some(at),
+            _ => rolled_back.filter_map(|service| service.since).max(),
+        };
+        if let Some(at) = latest_rollback {
+            let help = "When an evacuation, or one of its services, was rolled back";
             gauges.set_for(&labels, "evacuation_rollback_timestamp_seconds", help, at as f64);
+        }
+        if record.undone.is_some() {
+            continue;
+        }
+        let is_safe =
+            state.assessments.progress(record).is_some_and(|progress| progress.safe_to_stop);
+        let help = "Whether the workloads in an evacuated place can be stopped";
+        gauges.set_for(&labels, "evacuation_safe_to_stop", help, f64::from(is_safe));
+        for wanted in RestrictionState::ALL {
+            let count = services.iter().filter(|service| service.state == *wanted).count();
+            let mut labels = labels.clone();
+            labels.push(("state", wanted.to_string()));
+            let help = "Services whose moved calls have become worse";
+            gauges.set_for(&labels, "evacuation_services", help, count as f64);
         }
     }
     for peer in state.links.read().values() {

@@ -31,8 +31,9 @@ impl ServiceViews {
             let mut offers = 0;
             while let Some((name, links)) = rest.next_if(|_| offers < BATCH_SIZE) {
                 let local = self.local_offer(&catalog, &workloads.presence, &keys, name, by, None);
-                let remote =
-                    links.iter().filter_map(|link| peer_offer(&catalog, &peers, link, name, by));
+                let remote = links.iter().filter_map(|link| {
+                    peer_offer(&catalog, &self.assessments, &peers, link, name, by)
+                });
                 visit(merge_by_link_order(name, own, local, remote, by.locality));
                 offers += 1 + links.len();
             }

@@ -2,7 +2,7 @@
 
 use super::Releases;
 use crate::evacuation::workloads::{RecordingClient, RecordingServer, call_tcp};
-use crate::evacuation::{PAY, run};
+use crate::evacuation::{PAY, query, run, wait_restricted, wait_rollback};
 
 #[test]
 fn old_callers_follow_an_evacuation() {
@@ -45,4 +45,40 @@ fn old_callers_follow_an_evacuation() {
     local.wait_served_by(&near);
     local.assert_all_served(&[&near, &far, &abroad]);
     remote.assert_all_served(&[&near, &far, &abroad]);
+}
+
+#[test]
+fn old_callers_follow_the_rollback_of_a_service() {
+    let Some(Releases { old, new }) =
+        Releases::find("old_callers_follow_the_rollback_of_a_service")
+    else {
+        return;
+    };
+    let mesh = &new.mesh;
+    let mut iad = mesh.cluster("iad").start();
+    let phx = old.mesh.cluster("phx").start();
+    mesh.link(&iad, &phx);
+    let [near, far] = ["AD-1", "AD-2"].map(|zone| RecordingServer::start(mesh, &iad, PAY, zone));
+    let _others = ["AD-1", "AD-2"].map(|zone| RecordingServer::start(mesh, &iad, "db.shop", zone));
+    let local = RecordingClient::start(&old.mesh, &iad, PAY);
+    run(mesh, "iad", "evacuate --zone AD-1 --ramp 0s").ok();
+    local.wait_served_by(&far);
+    far.fail_every(2);
+    wait_restricted(mesh, "iad", "rolled-back");
+    local.wait_served_by(&near);
+
+    // Gateways of release 0.2 can only bring back all services.
+    let remote = RecordingClient::start(&old.mesh, &phx, PAY);
+    if old.is_0_1() {
+        assert!(near.received(&remote.next(200)) > 0);
+        return;
+    }
+    wait_rollback(mesh, "iad");
+
+    // None of this prevents a rollback of the binary.
+    iad.gateways[0].process.kill();
+    iad.gateways[0].set_binary(&old.binary);
+    iad.gateways[0].restart();
+    iad.gateways[0].wait_ready();
+    assert_eq!(query(&old.mesh, "iad", "evacuations")[0]["state"], "rolled-back");
 }

@@ -4,7 +4,7 @@ use causeway_test_mesh::{Cluster, Mesh, SOON, Service, Sidecar, get, wait_until}
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicU32, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize};
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
@@ -13,6 +13,8 @@ use std::time::Duration;
 const PACE: Duration = Duration::from_millis(10);
 /// So many calls in a row include every protocol several times.
 const STREAK: usize = 60;
+/// A UDP flow counts as open for this long.
+const UDP_IDLE: &str = "10s";
 
 static NEXT_CALL: AtomicU32 = AtomicU32::new(1);
 
@@ -23,6 +25,10 @@ struct InstanceLog {
     /// One in so many HTTP requests fails; 0 for none.
     fail_every: AtomicUsize,
     requests: AtomicUsize,
+    /// Whether it fails with 429.
+    sheds: AtomicBool,
+    /// The time until each HTTP response.
+    delay: Mutex<Duration>,
 }
 
 impl InstanceLog {
@@ -38,7 +44,13 @@ impl InstanceLog {
             let body = self.answer(request.split([' ', '/']).nth(2).unwrap_or_default());
             let turn =
                 self.requests.fetch_add(1, Relaxed).checked_rem(self.fail_every.load(Relaxed));
-            let status = if turn == Some(0) { "500 Failed" } else { "200 OK" };
+            let status = match turn {
+                Some(0) if self.sheds.load(Relaxed) => "429 Too Many Requests",
+                Some(0) => "500 Failed",
+                _ => "200 OK",
+            };
+            let delay = *self.delay.lock().unwrap();
+            thread::sleep(delay);
             let head = format!("HTTP/1.1 {status}\r\nContent-Length: {}\r\n\r\n", body.len());
             stream.write_all(&[head.as_bytes(), body].concat())?;
         }
@@ -73,7 +85,8 @@ impl RecordingServer {
             .serve(&format!("{service}:7000/opaque"), tcp.addr())
             .serve(&format!("{service}:5300/udp"), udp.local_addr().unwrap())
             .flag("--region", status["region"].as_str().unwrap())
-            .flag("--zone", zone);
+            .flag("--zone", zone)
+            .flag("--limits.udp-idle-timeout", UDP_IDLE);
         thread::spawn(move || {
             let mut call = [0; 64];
             while let Ok((len, from)) = udp.recv_from(&mut call) {
@@ -91,6 +104,15 @@ impl RecordingServer {
 
     pub(crate) fn fail_every(&self, requests: usize) {
         self.log.fail_every.store(requests, Relaxed);
+    }
+
+    pub(crate) fn shed_every(&self, requests: usize) {
+        self.log.sheds.store(true, Relaxed);
+        self.fail_every(requests);
+    }
+
+    pub(crate) fn set_delay(&self, delay: Duration) {
+        *self.log.delay.lock().unwrap() = delay;
     }
 
     /// How many of `calls` it has received.
@@ -114,6 +136,7 @@ impl RecordingClient {
     pub(crate) fn start(mesh: &Mesh, cluster: &Cluster, service: &str) -> Self {
         let ports = ["80", "7000", "5300/udp"].map(|port| format!("{service}:{port}"));
         let builder = mesh.sidecar(cluster, &format!("client{}", NEXT_CALL.fetch_add(1, Relaxed)));
+        let builder = builder.flag("--limits.udp-idle-timeout", UDP_IDLE);
         let sidecar = ports.iter().fold(builder, |builder, port| builder.listen(port)).start();
         let [http, tcp, udp] = ports.map(|port| sidecar.addr(&port));
         let calls = Arc::new(Mutex::new(Vec::new()));

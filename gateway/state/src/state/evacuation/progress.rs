@@ -1,0 +1,128 @@
+//! Measures what remains in an evacuated place, and whether its workloads can be stopped.
+
+use super::observation::{FleetObservation, FleetWindows};
+use super::placement::ServicePlacement;
+use crate::state::GatewayState;
+use crate::state::assessments::Assessment;
+use crate::state::assessments::restriction::LONG_WINDOW;
+use crate::state::telemetry::TelemetryState;
+use crate::state::telemetry::link_queries::LinkQueryError;
+use causeway_api::EvacuationProgress;
+use causeway_api::text::{join_limited, pluralize};
+use causeway_catalog::EvacuationRecord;
+use causeway_model::{ServiceName, WorkloadId};
+use causeway_wire::evacuation::OtherCopy;
+use std::collections::BTreeSet;
+
+/// Maximum number of names in an obstacle.
+const MAX_NAMES: usize = 5;
+/// Shorter statistics do not show that calls have stopped, in seconds.
+const MIN_QUIET: u32 = 10;
+
+/// The open connections, requests and UDP flows of some endpoints of this cluster.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct OpenCalls {
+    /// Their number.
+    pub count: u64,
+    /// The number of endpoints that have not reported theirs.
+    pub unknown: usize,
+}
+
+impl OpenCalls {
+    /// Adds up the latest statuses of `instances`.
+    pub fn of(telemetry: &TelemetryState, instances: &BTreeSet<WorkloadId>) -> Self {
+        let mut open = Self::default();
+        for instance in instances {
+            match telemetry.status(*instance).and_then(|reported| reported.status.open_calls) {
+                Some(count) => open.count += u64::from(count),
+                None => open.unknown += 1,
+            }
+        }
+        open
+    }
+}
+
+pub(super) fn measure(
+    state: &GatewayState,
+    record: &EvacuationRecord,
+    assessment: &Assessment,
+    seen: &FleetWindows,
+) -> EvacuationProgress {
+    let cluster = &record.settings.scope.cluster;
+    let mut obstacles = Vec::new();
+    if record.percent < 100 {
+        obstacles.push("the ramp has not ended".to_owned());
+    }
+    let limited = |name: &ServiceName| {
+        assessment.services.get(name).is_some_and(|service| service.limit < 100)
+    };
+    obstacles.extend(list(seen, "held or rolled back", |name, _| limited(name)));
+    obstacles.extend(list(seen, "cannot move", |name, place| !can_move(name, place, &seen.long)));
+    obstacles
+        .extend(list(seen, "recently called there", |name, _| calls_inside(name, &seen.long) > 0));
+    let mut open_connections = None;
+    if *cluster == state.replica.node.cluster().name {
+        let instances = seen.places.values().flat_map(|place| &place.instances).copied().collect();
+        let open = OpenCalls::of(&state.telemetry, &instances);
+        let label = pluralize(open.count, "open connection");
+        obstacles.extend(list(seen, &label, |_, place| {
+            OpenCalls::of(&state.telemetry, &place.instances).count > 0
+        }));
+        obstacles.extend(unknowns(state, open, &seen.long));
+        open_connections = (open.unknown == 0).then_some(open.count);
+    } else {
+        obstacles.push(format!("only an evacuation in cluster {cluster} moves all its callers"));
+    }
+    let calls =
+        seen.places.keys().map(|name| calls_inside(name, &seen.short)).fold(0, u64::saturating_add);
+    EvacuationProgress {
+        calls_per_second: calls as f64 / f64::from(seen.short.seconds),
+        open_connections,
+        safe_to_stop: obstacles.is_empty(),
+        obstacles,
+    }
+}
+
+/// Names the services that `matches` selects, if there are any.
+fn list(
+    seen: &FleetWindows,
+    label: &str,
+    matches: impl Fn(&ServiceName, &ServicePlacement) -> bool,
+) -> Option<String> {
+    let found = seen.places.iter().filter(|(name, place)| matches(name, place));
+    let names: Vec<String> = found.map(|(name, _)| name.to_string()).collect();
+    (!names.is_empty()).then(|| format!("{label}: {}", join_limited(&names, MAX_NAMES, ", ")))
+}
+
+fn calls_inside(name: &ServiceName, observed: &FleetObservation) -> u64 {
+    observed.load.get(name).map_or(0, |load| load.calls_inside)
+}
+
+/// Whether a call that comes later would be served elsewhere.
+fn can_move(name: &ServiceName, place: &ServicePlacement, observed: &FleetObservation) -> bool {
+    if place.other_copy == OtherCopy::Available {
+        return place.missing_ports.is_empty() && !place.is_pinned;
+    }
+    observed.has_other_copy(name)
+}
+
+/// What may hide calls.
+fn unknowns(state: &GatewayState, open: OpenCalls, observed: &FleetObservation) -> Vec<String> {
+    let mut unknowns = Vec::new();
+    if open.unknown > 0 {
+        let sidecars = pluralize(open.unknown, "sidecar");
+        unknowns.push(format!("no count of open connections from {sidecars} (release 0.3 has it)"));
+    }
+    let silent =
+        observed.missing.iter().filter(|(_, error)| !matches!(error, LinkQueryError::Unsupported));
+    let silent: Vec<String> = silent.map(|(id, _)| state.replica.cluster_name(*id)).collect();
+    if !silent.is_empty() {
+        unknowns.push(format!("no answer from {}", join_limited(silent, MAX_NAMES, ", ")));
+    }
+    let store = state.telemetry.store();
+    let span = store.span(LONG_WINDOW, state.telemetry.now());
+    if observed.seconds < MIN_QUIET || store.lacks_reports(&span) || store.lacks_series(&span) {
+        unknowns.push("the statistics are not complete yet".to_owned());
+    }
+    unknowns
+}
