@@ -188,6 +188,36 @@ test("the start page follows an evacuation until it is rolled back", async ({
   await expect(card).not.toContainText("Expires");
 });
 
+test("the map marks evacuations, and says what remains", async ({
+  page,
+  simulation: { url, overrides },
+}) => {
+  const linked = { ...EVACUATION, cluster: "phx", zone: null };
+  const show = (change: Partial<EvacuationInfo>) => {
+    const evacuations = [{ ...EVACUATION, percent: 100, ...change }, linked];
+    overrides["/v1/status"] = { cluster: "iad", links, evacuations };
+  };
+  Object.assign(overrides, { "/v1/stats": stats(0, 5), "/v1/evacuations/preview": PREVIEW });
+  show({
+    state: "partial",
+    services: [{ service: "web.shop", state: "held", percent: 22, reason: "301 calls were shed" }],
+    progress: { calls_per_second: 15, safe_to_stop: false, obstacles: ["1 open connection"] },
+  });
+  await page.goto(url);
+  await page.getByRole("link", { name: "Map", exact: true }).click();
+  const marked = page.locator(".node.evacuated");
+  await expect(marked).toHaveText([/iad.*AD-2: 100% evacuated, 1 service impeded/, /phx.*40%/]);
+  const card = page.getByRole("article", { name: "zone AD-2" });
+  await card.locator("summary").click();
+  await expect(card).toContainText(/Safe to stopno.*1 open connection.*held22%301 calls were shed/);
+  await inspect(page, "map-evacuations");
+
+  show({ progress: { calls_per_second: 0, safe_to_stop: true, obstacles: [] } });
+  await expect(marked.first()).toContainText("safe to stop");
+  show({ state: "rolled-back", percent: 0 });
+  await expect(marked).toHaveText([/phx/]);
+});
+
 test("the start page says what a limit has left out", async ({
   page,
   simulation: { url, overrides },

@@ -32,6 +32,21 @@ export interface EvacuationInfo {
   max_error_increase: number | null;
   ended_at: number | null;
   reason: string | null;
+  services?: RestrictedService[];
+  progress?: EvacuationProgress;
+}
+
+export interface RestrictedService {
+  service: string;
+  state: string;
+  percent: number;
+  reason: string | null;
+}
+
+export interface EvacuationProgress {
+  calls_per_second: number;
+  safe_to_stop: boolean;
+  obstacles: string[];
 }
 
 export interface EvacuationPreview {

@@ -1,9 +1,15 @@
 // Evacuations: their progress and expiry, the services that stay, and why one was undone.
 
 import { useState } from "preact/hooks";
-import type { EvacuatedService, EvacuationInfo, EvacuationPreview } from "../api/fleet";
+import type {
+  EvacuatedService,
+  EvacuationInfo,
+  EvacuationPreview,
+  EvacuationProgress,
+  RestrictedService,
+} from "../api/fleet";
 import { SLOW, useApi, useNow } from "../api/polling";
-import { count, dateTime, duration, NONE, rate } from "../format";
+import { count, dateTime, duration, NONE, plural, rate } from "../format";
 import { type Health, RANK } from "../health";
 import { Facts, InParts, Loaded, Message, Status } from "./layout";
 import { type Column, numberColumn, Table, textColumn } from "./Table";
@@ -25,6 +31,17 @@ const COLUMNS: Column<EvacuatedService>[] = [
   numberColumn("Rate", (row) => row.calls_per_second, rate),
 ];
 
+const RESTRICTED_COLUMNS: Column<RestrictedService>[] = [
+  {
+    title: "Impeded service",
+    cell: (row) => <ServiceLink service={row.service} />,
+    order: (row) => row.service,
+  },
+  textColumn("State", (row) => row.state.replace("-", " ")),
+  textColumn("Moved", (row) => `${row.percent}%`),
+  { title: "Why", kind: "long", cell: (row) => <Message text={row.reason ?? NONE} /> },
+];
+
 export function isActive({ state }: EvacuationInfo): boolean {
   return !["undone", "expired", "rolled-back"].includes(state);
 }
@@ -39,9 +56,21 @@ function target({ cluster, zone }: EvacuationInfo): string {
   return zone === null ? `cluster ${cluster}` : `zone ${zone} of ${cluster}`;
 }
 
+/** What qualifies the percentage, in a few words. */
+export function evacuationNote({ services = [], progress }: EvacuationInfo): string {
+  if (services.length > 0) return `, ${plural(services.length, "service")} impeded`;
+  return progress?.safe_to_stop ? ", safe to stop" : "";
+}
+
+function safety({ safe_to_stop, obstacles, calls_per_second }: EvacuationProgress): string {
+  return safe_to_stop ? "yes" : `no (${rate(calls_per_second)}): ${obstacles.join("; ")}`;
+}
+
 function Staying({ of }: { of: EvacuationInfo }) {
   const query = new URLSearchParams({ cluster: of.cluster, ...(of.zone && { zone: of.zone }) });
   const preview = useApi<EvacuationPreview>(`/v1/evacuations/preview?${query.toString()}`, SLOW);
+  const impeded = new Set(of.services?.map(({ service }) => service));
+  const none = impeded.size > 0 ? "No other service" : "No service";
   return (
     <Loaded from={preview}>
       {({ services, warnings = [] }) => (
@@ -54,10 +83,10 @@ function Staying({ of }: { of: EvacuationInfo }) {
           <Table
             label={`Services that stay in ${target(of)}`}
             columns={COLUMNS}
-            rows={services.filter((row) => row.effect !== "moves")}
+            rows={services.filter((row) => row.effect !== "moves" && !impeded.has(row.service))}
             rowKey={(row) => row.service}
             limit={5}
-            empty={`No service stays (${count(services.length)} with endpoints there).`}
+            empty={`${none} stays (${count(services.length)} with endpoints there).`}
           />
         </>
       )}
@@ -89,6 +118,7 @@ function Details({ of }: { of: EvacuationInfo }) {
       <Facts
         facts={{
           ...(of.reason !== null && { Why: <Message text={of.reason} /> }),
+          ...(of.progress && { "Safe to stop": safety(of.progress) }),
           Callers: origin === cluster ? "in all clusters" : `only those in ${origin}`,
           Started:
             started_at === null
@@ -112,6 +142,16 @@ function Details({ of }: { of: EvacuationInfo }) {
           }),
         }}
       />
+      {of.services && (
+        <Table
+          label={`Impeded services of ${target(of)}`}
+          columns={RESTRICTED_COLUMNS}
+          rows={of.services}
+          rowKey={(row) => row.service}
+          limit={5}
+          empty="No service is impeded."
+        />
+      )}
       {isLeaving && <Staying of={of} />}
     </>
   );
@@ -132,7 +172,9 @@ function Evacuation({ of, expanded }: { of: EvacuationInfo; expanded: boolean })
           {isActive(of) && (
             <>
               <progress max={100} value={of.percent} aria-hidden="true" />
-              <span>{of.percent}% moved</span>
+              <span>
+                {of.percent}% moved{evacuationNote(of)}
+              </span>
             </>
           )}
         </summary>
@@ -143,7 +185,13 @@ function Evacuation({ of, expanded }: { of: EvacuationInfo; expanded: boolean })
 }
 
 /** Those that were rolled back come first, then the current ones. */
-export function Evacuations({ all = [] }: { all?: EvacuationInfo[] }) {
+export function Evacuations({
+  all = [],
+  expanded = EXPANDED,
+}: {
+  all?: EvacuationInfo[];
+  expanded?: number;
+}) {
   if (all.length === 0) return null;
   return (
     <section class="causes" aria-label="Evacuations">
@@ -154,7 +202,7 @@ export function Evacuations({ all = [] }: { all?: EvacuationInfo[] }) {
             <Evacuation
               key={`${of.origin} ${target(of)} ${of.started_at ?? ""}`}
               of={of}
-              expanded={rank < EXPANDED && health(of).level !== "idle"}
+              expanded={rank < expanded && health(of).level !== "idle"}
             />
           ))}
       </InParts>

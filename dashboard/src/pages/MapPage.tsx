@@ -2,12 +2,13 @@
 
 import { useMemo, useState } from "preact/hooks";
 import { ApiError, get } from "../api/client";
-import type { LinkInfo } from "../api/mesh";
+import type { LinkInfo, StatusResponse } from "../api/mesh";
 import { FAST, NORMAL, useApi, usePolled } from "../api/polling";
 import type { EdgesResponse, StatsResponse } from "../api/traffic";
 import { useCauses } from "../components/Causes";
 import { Checkbox, Search, Select, useWindow, WindowSelect } from "../components/controls";
 import { Deferred } from "../components/Deferred";
+import { Evacuations, isActive } from "../components/Evacuations";
 import { Empty, Gaps, InParts, Loaded, Page } from "../components/layout";
 import { count, plural } from "../format";
 import { useParameter } from "../router";
@@ -90,6 +91,7 @@ export function MapPage() {
   const seconds = useWindow();
   const stats = useApi<StatsResponse>(`/v1/stats?window=${seconds}`);
   const links = useApi<LinkInfo[]>("/v1/links", FAST).data;
+  const evacuations = useApi<StatusResponse>("/v1/status").data?.evacuations;
   const [filter, causes] = [useFilter(), useCauses()];
   const services = useMemo(
     () => withHealth(stats.data?.services ?? [], causes),
@@ -112,8 +114,15 @@ export function MapPage() {
     [clusters, selected],
   );
   const topology = useMemo(
-    () => <Topology clusters={clusters ?? []} links={links ?? []} services={services} />,
-    [clusters, links, services],
+    () => (
+      <Topology
+        clusters={clusters ?? []}
+        links={links ?? []}
+        services={services}
+        evacuations={evacuations?.filter(isActive) ?? []}
+      />
+    ),
+    [clusters, links, services, evacuations],
   );
   const graph = useMemo(
     () => <CallGraph edges={edges} services={services} filter={filter} />,
@@ -133,6 +142,7 @@ export function MapPage() {
               <Deferred>{topology}</Deferred>
               <Deferred>{graph}</Deferred>
             </div>
+            <Evacuations all={evacuations} expanded={0} />
             {cards.length > 0 ? (
               <div class="clusters">
                 <InParts noun="clusters" size={FIRST_CLUSTERS}>

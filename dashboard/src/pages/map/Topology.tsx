@@ -1,7 +1,9 @@
 // This cluster above its linked clusters, by region, with the quality of each link.
 
+import type { EvacuationInfo } from "../../api/fleet";
 import type { LinkInfo } from "../../api/mesh";
 import type { ClusterStats } from "../../api/traffic";
+import { evacuationNote } from "../../components/Evacuations";
 import { InParts, Mark, Panel, Status } from "../../components/layout";
 import { list, micros, percent, plural, throughput } from "../../format";
 import { isProblem, linkHealth, linkQuality, worst } from "../../health";
@@ -16,10 +18,12 @@ function Cluster({
   stats,
   services = [],
   link,
+  evacuations = [],
 }: {
   stats: ClusterStats;
   services?: MapService[];
   link?: LinkInfo;
+  evacuations?: EvacuationInfo[];
 }) {
   const ofLink = link && linkHealth(link);
   const [search, setSearch] = useParameter("search");
@@ -31,7 +35,7 @@ function Cluster({
   const isSelected = search === stats.cluster;
   return (
     <button
-      class={`node ${level}`}
+      class={`node ${level}${evacuations.length > 0 ? " evacuated" : ""}`}
       aria-pressed={isSelected}
       onClick={() => setSearch(isSelected ? "" : stats.cluster)}
     >
@@ -49,6 +53,12 @@ function Cluster({
           {ofLink.level === "ok" ? `${micros(linkQuality(link).rttUs)} RTT` : ofLink.text}
         </span>
       )}
+      {evacuations.map((of) => (
+        <span key={`${of.origin} ${of.zone ?? ""}`} class="value warning">
+          {of.zone !== null && `${of.zone}: `}
+          {of.percent}% evacuated{evacuationNote(of)}
+        </span>
+      ))}
     </button>
   );
 }
@@ -75,6 +85,7 @@ function Tiles(props: {
   clusters: ClusterStats[];
   links: LinkInfo[];
   services: Map<string, MapService[]>;
+  evacuations: Map<string, EvacuationInfo[]>;
 }) {
   const links = new Map(props.links.map((link) => [link.cluster, link]));
   const tiles = props.clusters.map((stats) => {
@@ -83,8 +94,9 @@ function Tiles(props: {
       link ? linkHealth(link).level : "ok",
       ...services.map((row) => row.health.level),
     ];
-    const group = stats.local ? 0 : levels.some(isProblem) ? 1 : 2;
-    return { order: `${group} ${stats.cluster}`, stats, link, services };
+    const evacuations = props.evacuations.get(stats.cluster);
+    const group = stats.local ? 0 : levels.some(isProblem) || evacuations ? 1 : 2;
+    return { order: `${group} ${stats.cluster}`, stats, link, services, evacuations };
   });
   return (
     <Panel title="Clusters and links" note="this cluster, then problems, then by name">
@@ -105,9 +117,15 @@ export function Topology(props: {
   clusters: ClusterStats[];
   links: LinkInfo[];
   services: MapService[];
+  evacuations: EvacuationInfo[];
 }) {
+  const evacuations = groupBy(props.evacuations, (of) => of.cluster);
   const services = groupBy(props.services, (row) => row.cluster ?? "");
-  if (props.clusters.length > MAX_DRAWN) return <Tiles {...props} services={services} />;
+  if (props.clusters.length > MAX_DRAWN)
+    return <Tiles {...props} services={services} evacuations={evacuations} />;
+  // A region's frame grows with its tallest cluster.
+  const mostEvacuations = (clusters: ClusterStats[]) =>
+    Math.max(...clusters.map(({ cluster }) => evacuations.get(cluster)?.length ?? 0));
   const local = props.clusters.find((stats) => stats.local);
   const regions = [
     ...groupBy(
@@ -122,13 +140,23 @@ export function Topology(props: {
           {local && (
             <div class="region local">
               <span class="region-name">{local.region}</span>
-              <Cluster stats={local} services={services.get(local.cluster)} />
+              <Cluster
+                stats={local}
+                services={services.get(local.cluster)}
+                evacuations={evacuations.get(local.cluster)}
+              />
             </div>
           )}
           {regions.length > 0 && (
             <div class="peers">
               {regions.map(([region, clusters]) => (
-                <div key={region} class="region" role="group" aria-label={`Region ${region}`}>
+                <div
+                  key={region}
+                  class="region"
+                  role="group"
+                  aria-label={`Region ${region}`}
+                  style={{ "--evacuations": mostEvacuations(clusters) }}
+                >
                   <div class="members">
                     {clusters.map((stats) => (
                       <div key={stats.cluster} class="peer">
@@ -136,7 +164,11 @@ export function Topology(props: {
                           stats={stats}
                           link={props.links.find(({ cluster }) => cluster === stats.cluster)}
                         />
-                        <Cluster stats={stats} services={services.get(stats.cluster)} />
+                        <Cluster
+                          stats={stats}
+                          services={services.get(stats.cluster)}
+                          evacuations={evacuations.get(stats.cluster)}
+                        />
                       </div>
                     ))}
                   </div>
