@@ -54,6 +54,20 @@ groups:
           description: >-
             Run `causeway check`. Make sure that the gateways of that cluster run and that their
             overlay port is open in both directions.
+      - alert: CausewayEvacuationImpeded
+        expr: >-
+          max by (cluster, zone, origin) (causeway_evacuation_services) > 0
+          or max by (cluster, zone, origin) (causeway_evacuation_rollback_timestamp_seconds)
+          > time() - 900
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: >-
+            Calls that leave {{ $labels.cluster }} {{ $labels.zone }} fail or overload their
+            destination
+          description: >-
+            Do not stop workloads there. Run `causeway evacuations` in {{ $labels.origin }} to see
+            which services are held or rolled back, and why.
       - alert: CausewayLinkLoss
         expr: causeway_link_pair_loss_ratio > 0.05
         for: 5m

@@ -388,3 +388,29 @@ tests:
         exp_samples:
           - labels: '{alertname="CausewayAccessLogDropped",instance="bad"}'
             value: 1
+  - interval: 1m
+    input_series:
+      - series: causeway_evacuation_services{zone="bad",state="held",instance="1"}
+        values: 1x30
+      - series: causeway_evacuation_services{zone="bad",state="held",instance="2"}
+        values: 1x30
+      - series: causeway_evacuation_services{zone="good",state="held"}
+        values: 0x30
+    promql_expr_test:
+      - expr: count by (alertname, zone) (ALERTS{alertstate="firing"})
+        eval_time: 25m
+        exp_samples:
+          - labels: '{alertname="CausewayEvacuationImpeded",zone="bad"}'
+            value: 1
+  - interval: 1m
+    input_series:
+      - series: causeway_evacuation_rollback_timestamp_seconds{zone="bad"}
+        values: _x20 1200x10
+      - series: causeway_evacuation_rollback_timestamp_seconds{zone="good"}
+        values: _ 60x29
+    promql_expr_test:
+      - expr: count by (alertname, zone) (ALERTS{alertstate="firing"})
+        eval_time: 25m
+        exp_samples:
+          - labels: '{alertname="CausewayEvacuationImpeded",zone="bad"}'
+            value: 1
