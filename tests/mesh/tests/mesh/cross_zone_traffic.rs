@@ -43,11 +43,13 @@ pub(crate) fn wait_requests(mesh: &Mesh, gateway: &Gateway, requests: u64) -> Va
     traffic
 }
 
-/// What the gateway's socket has received, with IPv4 and UDP headers.
-fn received_bytes(gateway: &Gateway) -> f64 {
+/// What the gateway's socket has received for others, with IPv4 and UDP headers. Nearly all of its
+/// own packets are probes of 64 bytes.
+fn forwarded_bytes(gateway: &Gateway) -> f64 {
     let scrape = gateway.scrape();
-    scrape.sum("causeway_forwarder_bytes_received_total", "")
-        + 28.0 * scrape.sum("causeway_forwarder_packets_received_total", "")
+    let forwarded = scrape.sum("causeway_forwarder_packets_forwarded_total", "");
+    let own = scrape.sum("causeway_forwarder_packets_received_total", "") - forwarded;
+    scrape.sum("causeway_forwarder_bytes_received_total", "") - 64.0 * own + 28.0 * forwarded
 }
 
 #[track_caller]
@@ -70,10 +72,10 @@ fn every_gateway_shows_shed_calls_spills_and_the_bytes_that_were_forwarded() {
     let near = near.flag("--region", "us-phoenix-1").flag("--zone", "AD-2").start();
     let far = mesh.sidecar(&iad, "far").listen(PAY).start();
     call(&near, 5);
-    // This gateway sees each packet of the calls once, and a few probes and reports.
-    let before = received_bytes(&iad.gateways[0]);
+    // This gateway sees each packet of the calls once.
+    let before = forwarded_bytes(&iad.gateways[0]);
     call(&far, 50);
-    let forwarded = received_bytes(&iad.gateways[0]) - before;
+    let forwarded = forwarded_bytes(&iad.gateways[0]) - before;
     let is_forwarded = |bytes: f64| {
         println!("counted {bytes} bytes, forwarded {forwarded}");
         (bytes / forwarded - 1.0).abs() < 0.03
