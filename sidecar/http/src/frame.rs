@@ -4,7 +4,8 @@
 //! length-prefixed strings. Header names are lower case.
 
 use crate::head::{
-    INVALID_PATH, MAX_HEADER_COUNT, RequestHead, ResponseHead, sanitize_from_peer, strip_hop_by_hop,
+    EncodedLoad, INVALID_PATH, MAX_HEADER_COUNT, RequestHead, ResponseHead, sanitize_from_peer,
+    strip_hop_by_hop,
 };
 use crate::headers::{has_userinfo, hides_requests};
 use crate::request_target::normalize_target;
@@ -50,6 +51,8 @@ pub(crate) enum HttpFrameKind {
     Trailers,
     /// The application reset the message. The payload is a four-byte HTTP/2 error code.
     Reset,
+    /// A load report, before a response head. Older releases skip it.
+    Load,
 }
 
 impl HttpFrameKind {
@@ -58,7 +61,7 @@ impl HttpFrameKind {
     }
 
     pub(crate) fn from_byte(byte: u8) -> Option<Self> {
-        [Self::Head, Self::Data, Self::Trailers, Self::Reset]
+        [Self::Head, Self::Data, Self::Trailers, Self::Reset, Self::Load]
             .into_iter()
             .find(|kind| kind.to_byte() == byte)
     }
@@ -69,7 +72,7 @@ impl HttpFrameKind {
 /// # Errors
 /// It is too large.
 pub fn frame<H: HeadCodec>(head: &H) -> Result<Bytes, HeadError> {
-    encode_frame(HttpFrameKind::Head, |out| head.write(out))
+    encode_frame(HttpFrameKind::Head, head.load(), |out| head.write(out))
 }
 
 /// Encodes `headers` as a trailers frame.
@@ -77,19 +80,27 @@ pub fn frame<H: HeadCodec>(head: &H) -> Result<Bytes, HeadError> {
 /// # Errors
 /// They are too large.
 pub(crate) fn trailers(headers: &HeaderMap) -> Result<Bytes, HeadError> {
-    encode_frame(HttpFrameKind::Trailers, |out| write_headers(out, None, headers))
+    encode_frame(HttpFrameKind::Trailers, None, |out| write_headers(out, None, headers))
 }
 
 fn encode_frame(
     kind: HttpFrameKind,
+    load: Option<&EncodedLoad>,
     write: impl FnOnce(&mut BytesMut) -> Result<(), HeadError>,
 ) -> Result<Bytes, HeadError> {
     let mut out = BytesMut::with_capacity(512);
+    if let Some(load) = load
+        && let Ok(header) = header(HttpFrameKind::Load, load.len())
+    {
+        out.extend_from_slice(&header);
+        out.extend_from_slice(load);
+    }
+    let start = out.len();
     out.extend_from_slice(&[0; HEADER]);
     write(&mut out)?;
-    let header = header(kind, out.len() - HEADER)
+    let header = header(kind, out.len() - start - HEADER)
         .map_err(|_| HeadError("the headers are longer than 64 KiB"))?;
-    out[..HEADER].copy_from_slice(&header);
+    out[start..start + HEADER].copy_from_slice(&header);
     Ok(out.freeze())
 }
 
@@ -171,11 +182,13 @@ enum HttpDecoderState {
 pub(crate) struct HttpFrameDecoder {
     chunk: Bytes,
     state: HttpDecoderState,
+    /// The latest load report.
+    pub(crate) load: Option<EncodedLoad>,
 }
 
 impl Default for HttpFrameDecoder {
     fn default() -> Self {
-        Self { chunk: Bytes::new(), state: HttpDecoderState::Header([0; HEADER], 0) }
+        Self { chunk: Bytes::new(), state: HttpDecoderState::Header([0; HEADER], 0), load: None }
     }
 }
 
@@ -233,7 +246,7 @@ impl HttpFrameDecoder {
                 if *left == 0 {
                     let kind = *kind;
                     let payload = mem::take(so_far).freeze();
-                    return Ok(Some(self.complete_frame(kind, payload)));
+                    return Ok(self.complete_frame(kind, payload));
                 }
             }
             HttpDecoderState::Skip(left) => {
@@ -270,7 +283,7 @@ impl HttpFrameDecoder {
             }
             Some(kind) if length <= self.chunk.len() => {
                 let payload = self.chunk.split_to(length);
-                return Ok(Some(self.complete_frame(kind, payload)));
+                return Ok(self.complete_frame(kind, payload));
             }
             // Grow the buffer as bytes arrive instead of trusting the declared length.
             Some(kind) => HttpDecoderState::Buffered(kind, BytesMut::new(), length),
@@ -278,16 +291,21 @@ impl HttpFrameDecoder {
         Ok(None)
     }
 
-    fn complete_frame(&mut self, kind: HttpFrameKind, bytes: Bytes) -> MessagePiece {
+    fn complete_frame(&mut self, kind: HttpFrameKind, bytes: Bytes) -> Option<MessagePiece> {
         self.state = HttpDecoderState::Header([0; HEADER], 0);
-        match kind {
+        Some(match kind {
+            // Later releases may append fields.
+            HttpFrameKind::Load => {
+                self.load = bytes.first_chunk().copied();
+                return None;
+            }
             HttpFrameKind::Trailers => MessagePiece::Trailers(bytes),
             // Treat a payload of the wrong length as an unknown code.
             HttpFrameKind::Reset => {
                 MessagePiece::Reset(bytes[..].try_into().map_or(u32::MAX, u32::from_be_bytes))
             }
             HttpFrameKind::Head | HttpFrameKind::Data => MessagePiece::Head(bytes),
-        }
+        })
     }
 }
 
@@ -304,6 +322,11 @@ pub trait HeadCodec: Sized {
     /// # Errors
     /// It is invalid.
     fn read(bytes: Bytes) -> Result<Self, HeadError>;
+
+    /// The load report to send before the head.
+    fn load(&self) -> Option<&EncodedLoad> {
+        None
+    }
 }
 
 impl HeadCodec for RequestHead {
@@ -386,7 +409,11 @@ impl HeadCodec for ResponseHead {
         let (upgrade, mut headers) = read_headers(&mut bytes, flags, 0)?;
         strip_hop_by_hop(&mut headers);
         let phrase = headers.remove(PHRASE);
-        Ok(Self { status, phrase, headers, upgrade, empty: flags & EMPTY != 0 })
+        Ok(Self { status, phrase, headers, upgrade, empty: flags & EMPTY != 0, load: None })
+    }
+
+    fn load(&self) -> Option<&EncodedLoad> {
+        self.load.as_ref()
     }
 }
 

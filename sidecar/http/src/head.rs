@@ -63,7 +63,13 @@ pub struct ResponseHead {
     pub upgrade: Option<HeaderValue>,
     /// There is no body and there are no trailers.
     pub empty: bool,
+    /// The load report of the server's sidecar. It has a frame of its own, so applications can
+    /// neither read nor set it.
+    pub load: Option<EncodedLoad>,
 }
+
+/// A load report, as `causeway-balance` encodes it.
+pub type EncodedLoad = [u8; 21];
 
 impl RequestHead {
     /// Takes the head from an application's `request`.
@@ -231,7 +237,7 @@ fn rooted(path: &PathAndQuery) -> Result<PathAndQuery, HeadError> {
 impl ResponseHead {
     /// Creates a head. No body follows if `empty`.
     pub fn new(status: StatusCode, headers: HeaderMap, empty: bool) -> Self {
-        Self { status, phrase: None, headers, upgrade: None, empty }
+        Self { status, phrase: None, headers, upgrade: None, empty, load: None }
     }
 
     /// Takes the head from an application's `response`.
@@ -247,7 +253,7 @@ impl ResponseHead {
         let empty = response.body().is_end_stream() && upgrade.is_none();
         let upgrade = upgrade.or_else(|| required.filter(|all| !all.is_empty())?.try_into().ok());
         let phrase = response.extensions_mut().remove().map(|ReasonPhrase(phrase)| phrase);
-        Self { status: response.status(), phrase, headers, upgrade, empty }
+        Self { status: response.status(), phrase, headers, upgrade, empty, load: None }
     }
 
     /// Moves `upgrade` back into the headers, for a client that uses HTTP/1.1.

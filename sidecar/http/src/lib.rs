@@ -29,7 +29,7 @@ pub use body_progress::{BodyProgress, BodyProgressState, WatchedBody};
 pub use connection_auth::binds_connection;
 pub use frame::{HeadCodec, data, encode_reset, frame, part};
 pub use head::{
-    ReasonPhrase, RequestHead, ResponseHead, join_cookies, sanitize_from_outside,
+    EncodedLoad, ReasonPhrase, RequestHead, ResponseHead, join_cookies, sanitize_from_outside,
     sanitize_from_peer,
 };
 pub use headers::{

@@ -1,6 +1,7 @@
 //! Writes an HTTP message to a QUIC stream, and reads the peer's message from it.
 
 use crate::frame::{HeadCodec, HttpFrameDecoder, MessagePiece, part, read_trailers};
+use crate::head::EncodedLoad;
 use crate::headers::content_length;
 use crate::stream_error::{HttpFrameError, MessageReadError, MessageWriteError};
 use bytes::Bytes;
@@ -229,6 +230,11 @@ impl<C: ChunkSource> MessageReader<C> {
         }
     }
 
+    /// The load report that has preceded the head, if any.
+    pub fn load(&self) -> Option<EncodedLoad> {
+        self.decoder.load
+    }
+
     /// Converts into the body that follows a head with `headers`. There is no body if `empty`.
     pub fn body(self, headers: &HeaderMap, empty: bool) -> PeerBody<C> {
         let length = content_length(headers);
@@ -317,7 +323,7 @@ enum MeshBodySource {
 /// The source of tunneled bytes after a protocol upgrade.
 pub enum TunnelSource {
     /// The stream, directly after the head.
-    Head(PeerBody<DataRecvStream>),
+    Head(Box<PeerBody<DataRecvStream>>),
     /// The stream, once the body has ended.
     Body(oneshot::Receiver<Box<PeerBody<DataRecvStream>>>),
 }
@@ -326,7 +332,7 @@ impl TunnelSource {
     /// Returns the stream; `None` if the body was truncated.
     pub async fn stream(self) -> Option<PeerBody<DataRecvStream>> {
         match self {
-            Self::Head(body) => Some(body),
+            Self::Head(body) => Some(*body),
             Self::Body(stream) => stream.await.ok().map(|body| *body),
         }
     }

@@ -150,7 +150,7 @@ fn split_body(
         let (body, tunnel_source) = MeshBody::before_tunnel(incoming, peer);
         return (body, Some(tunnel_source));
     }
-    (MeshBody::empty(peer), Some(TunnelSource::Head(incoming)))
+    (MeshBody::empty(peer), Some(TunnelSource::Head(Box::new(incoming))))
 }
 
 async fn wait_until(deadline: Option<Instant>) {

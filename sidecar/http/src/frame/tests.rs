@@ -158,3 +158,23 @@ fn long_bodies_are_split_into_frames() {
     assert_eq!(parts.iter().map(Bytes::len).collect::<Vec<_>>(), [4, MAX_DATA_FRAME, 4, 5]);
     assert_eq!(parts[2], [2, 0, 0, 5][..]);
 }
+
+#[test]
+fn a_load_report_precedes_an_unchanged_head_and_may_grow() {
+    let mut head = ResponseHead::new(StatusCode::OK, HeaderMap::new(), true);
+    let plain = frame(&head).unwrap();
+    let with_report =
+        |length: u8| [vec![5, 0, 0, length], vec![7; length.into()], plain.to_vec()].concat();
+    head.load = Some([7; 21]);
+    assert_eq!(frame(&head).unwrap(), with_report(21));
+    for (length, expected) in [(0, None), (20, None), (21, head.load), (200, head.load)] {
+        let mut decoder = HttpFrameDecoder::default();
+        let mut pieces = Vec::new();
+        for chunk in with_report(length).chunks(3) {
+            decoder.push(Bytes::copy_from_slice(chunk));
+            pieces.extend(decoder.next().unwrap());
+        }
+        assert_eq!(pieces, [MessagePiece::Head(plain.slice(HEADER..))]);
+        assert_eq!(decoder.load, expected);
+    }
+}
