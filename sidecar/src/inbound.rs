@@ -21,6 +21,7 @@ mod dry_run;
 mod end_user;
 mod http;
 mod identity_limit;
+mod load;
 mod peers;
 mod plaintext;
 mod platform_callers;
@@ -33,6 +34,7 @@ mod unmeshed_caller;
 pub(crate) use application::AppConnector;
 pub(crate) use end_user::EndUserVerifier;
 pub(crate) use identity_limit::IdentityCounts;
+pub(crate) use load::ApplicationLoad;
 pub(crate) use plaintext::PlaintextProxy;
 pub(crate) use platform_callers::PlatformCallers;
 
@@ -94,6 +96,7 @@ pub(crate) struct InboundProxy {
     /// The platform's network policies, if the registry resolves addresses.
     pub(crate) callers: Option<PlatformCallers>,
     pub(crate) app: AppConnector,
+    pub(crate) load: ApplicationLoad,
     pub(crate) config: InboundConfig,
     pub(crate) limits: SidecarLimits,
     /// A peer's limits after its hello. Its stream limit grows from there with use.

@@ -6,10 +6,12 @@
 
 mod cluster_rtt;
 mod fault;
+mod outcome;
 mod pick;
 mod port_balancer;
 
 pub(crate) use fault::connection_fault;
+pub(crate) use outcome::{refusal_outcome, status_outcome};
 pub(crate) use pick::{ByteCounting, EndpointPick};
 pub(crate) use port_balancer::{DETECTION_TIMEOUT, PortBalancer};
 

@@ -1426,6 +1426,12 @@ spec:
                           - Header
                           type: string
                       type: object
+                    tcpOverflow:
+                      description: >-
+                        Whether new TCP connections may go to other clusters while the near endpoints
+                        are overloaded, as requests do. Only a rule that matches everything applies to
+                        connections. Defaults to false.
+                      type: boolean
                     timeouts:
                       description: >-
                         Request timeouts. A shorter deadline from the caller takes precedence. 0s means

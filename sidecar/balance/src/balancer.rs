@@ -1,14 +1,18 @@
 //! Endpoint selection for one service.
 
 mod eligibility;
+mod overflow;
+
+pub use overflow::OverflowCause;
 
 use crate::endpoint::{BestLatencies, EndpointStats};
 use crate::latency::LatencyEstimate;
 use crate::outlier_detection::{Ejection, EndpointFault};
 use crate::power_of_two::{EndpointCost, draw_pair};
 use crate::spillover::{Spillover, TierLoad};
-use crate::{BalancerSettings, LocalityTier};
-use eligibility::{EjectionStatus, Eligibility};
+use crate::{BalancerSettings, CallOutcome, LoadReport, LocalityTier, WaitingCall};
+use eligibility::{EjectionStatus, Eligibility, prefer_connected};
+use overflow::{Alternative, CostComparison};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -19,6 +23,13 @@ const IDLE_RETENTION: Duration = Duration::from_secs(120);
 const PRUNE_INTERVAL: Duration = Duration::from_secs(10);
 /// The latency assumed while no endpoint has a sample, in seconds.
 const UNKNOWN_LATENCY: f64 = 0.0;
+/// A reported queue is remembered for this many calls, within [`QUEUE_MEMORY_SECONDS`]. A client
+/// that calls rarely would otherwise have forgotten it by its next call.
+const QUEUE_MEMORY_CALLS: f64 = 8.0;
+const QUEUE_MEMORY_SECONDS: (f64, f64) = (1.0, 20.0);
+/// The weight of one call in the averages over recent calls.
+const INTERVAL_WEIGHT: f64 = 0.1;
+const OVERFLOW_WEIGHT: f64 = 0.02;
 
 /// An endpoint that can be selected for a connection.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -37,6 +48,9 @@ pub struct EndpointCandidate<K> {
     pub connected: bool,
     /// It has already been tried for this connection.
     pub tried: bool,
+    /// It may get calls because other endpoints are overloaded or answer with errors. If not, it
+    /// only takes them from endpoints in its tier that have the same restriction.
+    pub takes_overflow: bool,
 }
 
 /// The selected endpoint.
@@ -52,13 +66,17 @@ pub struct BalancerChoice<K> {
     pub spilled: f64,
     /// The endpoint was ejected, and this connection tests whether it has recovered.
     pub trial: bool,
+    /// Why the call has moved to a farther tier than health requires, if it has.
+    pub overflow: Option<OverflowCause>,
+    call: WaitingCall,
 }
 
 /// Balances connections over the endpoints `K` of one service and tracks their performance.
 ///
 /// After [`choose`](Self::choose), the caller reports the outcome: first
 /// [`accepted`](Self::accepted) or [`failed`](Self::failed), optionally
-/// [`answered`](Self::answered), and finally [`ended`](Self::ended), exactly once per choice.
+/// [`answered`](Self::answered), and [`end_wait`](Self::end_wait) and finally
+/// [`ended`](Self::ended), both exactly once per choice.
 #[derive(Debug)]
 pub struct Balancer<K> {
     settings: BalancerSettings,
@@ -67,6 +85,11 @@ pub struct Balancer<K> {
     /// The same for calls that avoid endpoints, by the number of evacuations that they follow.
     evacuation_spillovers: BTreeMap<u8, Spillover>,
     pruned_at: Option<Instant>,
+    /// The last choice among several endpoints, and the average seconds between such choices.
+    chosen_at: Option<Instant>,
+    call_interval: f64,
+    /// The share of recent calls that overflowed to a farther tier.
+    overflowed: f64,
 }
 
 impl<K: Copy + Ord> Balancer<K> {
@@ -79,6 +102,9 @@ impl<K: Copy + Ord> Balancer<K> {
             spillover: Spillover::new(&settings, jitter),
             evacuation_spillovers: BTreeMap::new(),
             pruned_at: None,
+            chosen_at: None,
+            call_interval: 0.0,
+            overflowed: 0.0,
         }
     }
 
@@ -87,13 +113,13 @@ impl<K: Copy + Ord> Balancer<K> {
         self.settings = settings;
     }
 
-    /// Selects an untried candidate, preferring available ones. `random` holds three uniform values
+    /// Selects an untried candidate, preferring available ones. `random` holds four uniform values
     /// in `0.0..1.0`.
     pub fn choose(
         &mut self,
         candidates: &[EndpointCandidate<K>],
         now: Instant,
-        random: [f64; 3],
+        random: [f64; 4],
     ) -> Option<BalancerChoice<K>> {
         self.track(candidates, now);
         if let [candidate] = candidates
@@ -112,7 +138,7 @@ impl<K: Copy + Ord> Balancer<K> {
         evacuations: u8,
         candidates: &[EndpointCandidate<K>],
         now: Instant,
-        random: [f64; 3],
+        random: [f64; 4],
     ) -> Option<BalancerChoice<K>> {
         if evacuations == 0 {
             return self.choose(candidates, now, random);
@@ -138,7 +164,7 @@ impl<K: Copy + Ord> Balancer<K> {
         &mut self,
         candidates: &[EndpointCandidate<K>],
         now: Instant,
-        random: [f64; 3],
+        random: [f64; 4],
     ) -> Option<BalancerChoice<K>> {
         let eligible = Eligibility::evaluate(
             candidates,
@@ -152,7 +178,20 @@ impl<K: Copy + Ord> Balancer<K> {
         let parts: Vec<(LocalityTier, f64)> =
             loads.iter().map(|load| load.tier).zip(shares).collect();
         let (open, trial) = eligible.pool(candidates, &parts, random[0])?;
-        let at = self.pick_of_two(candidates, &open, now, [random[1], random[2]])?;
+        let mut at = self.pick_of_two(candidates, &open, now, [random[1], random[2]])?;
+        let preferred = candidates.get(at)?.tier;
+        let mut overflow = None;
+        if !trial
+            && let Some((cheaper, cause)) = self.overflow(candidates, &eligible, at, now, random[3])
+        {
+            // the low digits are independent of the first draw
+            let random = [random[1], random[2]].map(|value| (value * 65_536.0).fract());
+            at =
+                self.pick_of_two(candidates, &prefer_connected(candidates, cheaper), now, random)?;
+            overflow = (candidates.get(at)?.tier > preferred).then_some(cause);
+        }
+        self.overflowed += (f64::from(overflow.is_some()) - self.overflowed) * OVERFLOW_WEIGHT;
+        let overflowed = (self.overflowed * 100.0).round() / 100.0;
         let chosen = candidates.get(at)?;
         let endpoint = self.endpoints.get_mut(&chosen.key)?;
         endpoint.in_flight = endpoint.in_flight.saturating_add(1);
@@ -168,9 +207,36 @@ impl<K: Copy + Ord> Balancer<K> {
             key: chosen.key,
             tier: chosen.tier,
             share,
-            spilled: (1.0 - near).max(0.0),
+            spilled: (1.0 - near * (1.0 - overflowed)).max(0.0),
             trial,
+            overflow,
+            call: endpoint.load.begin(),
         })
+    }
+
+    /// The candidates that should get the call instead of the one at the index `preferred`.
+    fn overflow(
+        &self,
+        candidates: &[EndpointCandidate<K>],
+        eligible: &Eligibility,
+        preferred: usize,
+        now: Instant,
+        random: f64,
+    ) -> Option<(Vec<usize>, OverflowCause)> {
+        let alternative = |at: usize| {
+            let candidate = candidates.get(at)?;
+            let load = &self.endpoints.get(&candidate.key)?.load;
+            Some(Alternative { at, tier: candidate.tier, load })
+        };
+        let from = alternative(preferred)?;
+        if !CostComparison::is_needed(from.load, now) {
+            return None;
+        }
+        let others: Vec<_> =
+            eligible.overflow_targets(candidates, preferred).filter_map(alternative).collect();
+        let (shortest, longest) = QUEUE_MEMORY_SECONDS;
+        let memory = (self.call_interval * QUEUE_MEMORY_CALLS).clamp(shortest, longest);
+        CostComparison::new(from, &others, memory, now).decide(random)
     }
 
     /// Fast path for a single healthy candidate whose tier already has all the load.
@@ -201,6 +267,8 @@ impl<K: Copy + Ord> Balancer<K> {
             share: 1.0,
             spilled: 0.0,
             trial: false,
+            overflow: None,
+            call: endpoint.load.begin(),
         })
     }
 
@@ -213,15 +281,11 @@ impl<K: Copy + Ord> Balancer<K> {
         endpoint.accept.sample(elapsed, endpoint.best.accept, now);
     }
 
-    /// Records the first response byte. `elapsed` is the time since the client's first byte, if the
-    /// client sent first.
-    pub fn answered(&mut self, key: K, elapsed: Option<Duration>, now: Instant) {
+    /// Records a response, which shows that the endpoint is neither broken nor hung.
+    pub fn answered(&mut self, key: K, now: Instant) {
         let Some(endpoint) = self.endpoints.get_mut(&key) else { return };
         if endpoint.outlier.answered(now) {
             endpoint.rejoin(now);
-        }
-        if let Some(elapsed) = elapsed {
-            endpoint.response.sample(elapsed, endpoint.best.response, now);
         }
     }
 
@@ -243,15 +307,41 @@ impl<K: Copy + Ord> Balancer<K> {
         random: f64,
     ) -> Option<Ejection> {
         let endpoint = self.endpoints.get_mut(&key)?;
+        // an ejection would move all calls instead of the excess
+        if fault == EndpointFault::Hung && endpoint.load.is_queue_too_long {
+            return None;
+        }
         endpoint.outlier.failed(fault, began, now, random, &self.settings)
     }
 
-    /// Records that a selected connection ended or was never established. `trial` comes from the
-    /// choice; a trial without a result is repeated with another connection.
-    pub fn ended(&mut self, key: K, trial: bool, now: Instant) {
-        let Some(endpoint) = self.endpoints.get_mut(&key) else { return };
+    /// Records that a call no longer waits for its response head or first byte, after `elapsed`.
+    /// Returns the outcome for [`ended`](Self::ended), unless the call fails later.
+    pub fn end_wait(
+        &mut self,
+        choice: &BalancerChoice<K>,
+        outcome: CallOutcome,
+        elapsed: Duration,
+        report: Option<LoadReport>,
+        now: Instant,
+    ) -> CallOutcome {
+        let Some(endpoint) = self.endpoints.get_mut(&choice.key) else { return outcome };
+        // an error is not a fast response
+        if outcome == CallOutcome::Succeeded {
+            endpoint.response.sample(elapsed, endpoint.best.response, now);
+        }
+        endpoint.load.end_wait(choice.call, outcome, elapsed, report, now)
+    }
+
+    /// Records that a selected connection ended or was never established. A trial without a result
+    /// is repeated with another connection.
+    pub fn ended(&mut self, choice: &BalancerChoice<K>, outcome: CallOutcome, now: Instant) {
+        let Some(endpoint) = self.endpoints.get_mut(&choice.key) else { return };
+        if choice.trial && outcome == CallOutcome::Succeeded {
+            endpoint.load.forget_failures();
+        }
+        endpoint.load.record_outcome(outcome, now);
         endpoint.in_flight = endpoint.in_flight.saturating_sub(1);
-        if trial {
+        if choice.trial {
             endpoint.outlier.cancel_trial(now);
         }
     }
@@ -285,6 +375,13 @@ impl<K: Copy + Ord> Balancer<K> {
     }
 
     fn track(&mut self, candidates: &[EndpointCandidate<K>], now: Instant) {
+        if candidates.len() > 1
+            && let Some(before) = self.chosen_at.replace(now)
+        {
+            let interval = now.saturating_duration_since(before).as_secs_f64();
+            let weight = if self.call_interval == 0.0 { 1.0 } else { INTERVAL_WEIGHT };
+            self.call_interval += (interval - self.call_interval) * weight;
+        }
         let others = !self.endpoints.is_empty();
         for candidate in candidates {
             let endpoint = self
@@ -423,20 +520,20 @@ mod tests {
                 let tier = LocalityTier { last_resort: false, distance: 0, path: 0, stale: false };
                 let only = [
                     EndpointCandidate {
-                        key: 1, tier, weight: 3, healthy, reachable, connected: true, tried: false
+                        key: 1, tier, weight: 3, healthy, reachable, connected: true, tried: false,
+                        takes_overflow: true
                     }
                 ];
                 long.track(&only, now);
-                prop_assert_eq!(
-                    short.choose(&only, now, [0.5; 3]), long.choose_weighted(&only, now, [0.5; 3])
-                );
+                let choice = short.choose(&only, now, [0.5; 4]).unwrap();
+                prop_assert_eq!(Some(choice), long.choose_weighted(&only, now, [0.5; 4]));
                 for balancer in [&mut short, &mut long] {
                     match fault {
                         Some(fault) => drop(balancer.failed(1, fault, now, now, 0.5)),
                         None => balancer.accepted(1, Duration::from_millis(passes), now),
                     }
                     if passes % 2 == 0 {
-                        balancer.ended(1, false, now);
+                        balancer.ended(&choice, CallOutcome::Unknown, now);
                     }
                 }
                 prop_assert_eq!(format!("{short:?}"), format!("{long:?}"));

@@ -1,6 +1,7 @@
 //! Per-endpoint load balancing statistics.
 
 use crate::BalancerSettings;
+use crate::endpoint_load::EndpointLoad;
 use crate::latency::LatencyEstimate;
 use crate::outlier_detection::OutlierDetector;
 use std::time::{Duration, Instant};
@@ -24,6 +25,7 @@ pub(crate) struct EndpointStats {
     /// Connections assigned so far, divided by weight.
     pub(crate) served: f64,
     pub(crate) outlier: OutlierDetector,
+    pub(crate) load: EndpointLoad,
     /// The best accept and response latencies of all candidates when it was last selected, in
     /// seconds.
     pub(crate) best: BestLatencies,
@@ -42,6 +44,7 @@ impl EndpointStats {
             in_flight: 0,
             served: 0.0,
             outlier: OutlierDetector::default(),
+            load: EndpointLoad::default(),
             best: BestLatencies::default(),
             joined: others.then_some(now),
             seen: now,

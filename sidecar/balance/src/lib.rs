@@ -13,13 +13,21 @@
 //! of two, or within noise, are equal; the candidate with fewer connections for its weight then
 //! wins.
 //!
-//! A failing endpoint is ejected ([`EndpointFault`]) and must pass a trial connection to regain its
+//! If the winner queues, sheds or fails calls, its expected cost is compared with that of all other
+//! endpoints in all tiers, and the call may move ([`OverflowCause`]). The costs come from the
+//! [`LoadReport`]s that each server's [`LoadEstimator`] sends with its responses.
+//!
+//! A broken endpoint is ejected ([`EndpointFault`]) and must pass a trial connection to regain its
 //! share. Endpoints are not blamed for an unreachable cluster: [`SuspectClusters`] tracks those, so
 //! that connections go to another cluster.
 
 mod balancer;
 mod endpoint;
+mod endpoint_load;
+mod failure_rate;
 mod latency;
+mod load_estimator;
+mod load_report;
 mod outlier_detection;
 mod power_of_two;
 mod settings;
@@ -29,7 +37,9 @@ mod suspect_clusters;
 mod tier;
 mod traffic_class;
 
-pub use balancer::{Balancer, BalancerChoice, EndpointCandidate};
+pub use balancer::{Balancer, BalancerChoice, EndpointCandidate, OverflowCause};
+pub use load_estimator::{CallOutcome, LoadEstimator, WaitingCall};
+pub use load_report::LoadReport;
 pub use outlier_detection::{Ejection, EndpointFault};
 pub use settings::BalancerSettings;
 pub use spillover::{Spillover, TierLoad};

@@ -1,6 +1,6 @@
 //! Outlier detection: ejects failing endpoints.
 
-use crate::BalancerSettings;
+use crate::{BalancerSettings, CallOutcome};
 use causeway_model::Backoff;
 use std::time::{Duration, Instant};
 
@@ -22,6 +22,14 @@ pub enum EndpointFault {
 }
 
 impl EndpointFault {
+    /// The outcome of the attempt. One that was never accepted is repeated, so no call fails.
+    pub fn outcome(self) -> CallOutcome {
+        match self {
+            Self::Refused | Self::Unresponsive => CallOutcome::Unknown,
+            Self::Hung | Self::Broken => CallOutcome::Failed,
+        }
+    }
+
     /// The metric label value.
     pub fn reason(self) -> &'static str {
         match self {

@@ -10,6 +10,8 @@ pub const UNKNOWN_PATH: u8 = u8::MAX;
 const CLASS_RATIO: f64 = 1.5;
 /// RTTs up to this value are in class 0, in seconds.
 const MIN_RTT: f64 = 0.001;
+/// The RTT of a path that has not been measured, in seconds.
+const ASSUMED_RTT: f64 = 0.05;
 /// A path keeps its class until it is this many classes from the center. The boundary is at 0.5.
 const HYSTERESIS: f64 = 0.8;
 
@@ -35,6 +37,19 @@ impl LocalityTier {
             last_resort: false,
             distance,
             path: if distance < 2 { 0 } else { path },
+        }
+    }
+
+    /// Whether it is in another region.
+    pub(crate) fn is_remote(self) -> bool {
+        self.distance >= 2
+    }
+
+    /// The approximate RTT in seconds.
+    pub(crate) fn round_trip(self) -> f64 {
+        match self.path {
+            UNKNOWN_PATH => ASSUMED_RTT,
+            class => MIN_RTT * CLASS_RATIO.powi(class.into()),
         }
     }
 

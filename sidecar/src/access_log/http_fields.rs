@@ -1,6 +1,8 @@
 //! What is recorded of an HTTP request and its response.
 
 use super::request_wait::RequestWait;
+use crate::load_balancing::{refusal_outcome, status_outcome};
+use causeway_balance::CallOutcome;
 use causeway_http::{HttpRefusal, REASON, RefusingHop, RequestHead, content_length, is_grpc};
 use causeway_model::{MaybeKnown, ReasonCode, ServiceName};
 use http::header::{HOST, REFERER, USER_AGENT};
@@ -87,6 +89,14 @@ impl HttpLogFields {
     pub(super) fn set_trailer_status(&mut self, status: Option<u8>) {
         if self.is_grpc && status.is_some() {
             self.grpc_status = status;
+        }
+    }
+
+    /// What the response so far says about the endpoint.
+    pub(crate) fn outcome(&self) -> CallOutcome {
+        match &self.peer_refusal {
+            Some(reason) => refusal_outcome(reason.known()),
+            None => status_outcome(self.status_code(), self.grpc_status),
         }
     }
 

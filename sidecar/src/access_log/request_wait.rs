@@ -78,10 +78,17 @@ impl RequestWait {
     /// Ends the wait for the response head.
     pub(super) fn end(&mut self, is_grpc: bool) {
         self.guard = None;
-        let Some(body) = self.request_body.as_ref().map(|body| body.state()) else { return };
+        self.upload_time = self.upload_time_so_far(is_grpc);
+    }
+
+    /// The time spent waiting for the request body until now.
+    pub(super) fn upload_time_so_far(&self, is_grpc: bool) -> Duration {
+        let Some(body) = self.request_body.as_ref().map(|body| body.state()) else {
+            return Duration::ZERO;
+        };
         // a gRPC stream stays open after its first message
         let since = if is_grpc && body.has_data { None } else { body.waiting_since };
-        self.upload_time = body.waited + since.map_or(Duration::ZERO, |since| since.elapsed());
+        body.waited + since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 }
 

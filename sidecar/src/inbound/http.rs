@@ -25,9 +25,11 @@ pub(super) use half_close::HalfCloseForwarder;
 use super::call::InboundCall;
 use super::refusal::violation;
 use super::request::InboundRequest;
-use crate::access_log::AccessLogEntry;
+use crate::access_log::{AccessLogEntry, grpc_status};
+use crate::load_balancing::status_outcome;
 use admission::Admission;
 use bytes::Bytes;
+use causeway_balance::{CallOutcome, LoadReport};
 use causeway_http::{
     AppBody, AppHttpVersion, AppSender, InterimResponses, ReplayBody, RequestHead, ResponseHead,
     SendRequestError, binds_connection,
@@ -52,6 +54,9 @@ pub(super) trait Responder: Send {
 
     /// Reports that the request is being served, with the interim responses that were queued.
     fn send_progress(&mut self, interim: Vec<Bytes>) -> impl Future<Output = ()> + Send;
+
+    /// Sets the load report to send with the response, if this kind of caller can use one.
+    fn set_load(&mut self, _load: LoadReport) {}
 
     /// Sends the response to its end, and records how it ended.
     fn send_response(
@@ -98,6 +103,7 @@ pub(super) async fn serve_request(
     let replay_interest = Arc::new(());
     let mut body = ReplayBody::new(access.watch_upload(body), &replay_interest);
     let interim = responder.interim_responses(&admission.request().head.headers);
+    let mut measured = upstream.measure();
     let mut sender = upstream.connect(&admission.request().head).await?;
     access.mark_connected();
     let mut response = loop {
@@ -114,12 +120,24 @@ pub(super) async fn serve_request(
         };
         body = match sent {
             Ok(response) => break response,
-            Err(failed) => upstream.prepare_resend(head, sender.version(), failed)?,
+            Err(failed) => {
+                upstream.prepare_resend(head, sender.version(), failed).inspect_err(|_| {
+                    if let Some(measured) = &mut measured {
+                        measured.finish(CallOutcome::Failed, Duration::ZERO);
+                    }
+                })?
+            }
         };
         drop(sender);
         sender = upstream.connect(head).await?;
     };
     drop(replay_interest);
+    let outcome = status_outcome(Some(response.status().as_u16()), grpc_status(response.headers()));
+    if let Some(load) =
+        measured.as_mut().and_then(|measured| measured.finish(outcome, access.upload_time()))
+    {
+        responder.set_load(load);
+    }
     admission.set_upload(sender.take_upload());
     let request = admission.request();
     let is_logged_in =
@@ -136,6 +154,12 @@ pub(super) async fn serve_request(
         used = relay_response(request, &mut response, sender, responder, access) => used,
     };
     drop(response);
+    if let Some(measured) = &measured
+        && !outcome.is_error()
+        && access.http.as_ref().is_some_and(|http| http.outcome().is_error())
+    {
+        measured.record_late_failure();
+    }
     if let Some(sender) = used
         && !(is_logged_in && upstream.is_shared())
     {

@@ -4,9 +4,10 @@ use super::fault::relay_end_fault;
 use super::port_balancer::PortBalancer;
 use crate::peer::PeerTarget;
 use crate::quic_stream::RelayEnd;
-use causeway_balance::{BalancerChoice, EndpointCandidate, EndpointFault};
+use causeway_balance::{BalancerChoice, CallOutcome, EndpointCandidate, EndpointFault, LoadReport};
 use causeway_model::ReasonCode;
 use causeway_telemetry::FailureReason;
+use parking_lot::Mutex;
 use std::fmt;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
@@ -46,6 +47,8 @@ pub(crate) struct EndpointPick {
     closed_early: AtomicBool,
     /// A failure has been recorded.
     failed: AtomicBool,
+    /// The outcome so far; `None` while the call waits for a response.
+    outcome: Mutex<Option<CallOutcome>>,
 }
 
 impl EndpointPick {
@@ -71,6 +74,7 @@ impl EndpointPick {
             responded,
             closed_early,
             failed,
+            outcome: Mutex::new(None),
         })
     }
 
@@ -99,21 +103,46 @@ impl EndpointPick {
         if self.responded.swap(true, Relaxed) {
             return;
         }
-        let took = if self.timed { self.first_byte_sent.get().map(Instant::elapsed) } else { None };
-        self.balancer.record_response(self.choice.key, took);
+        self.balancer.record_response(self.choice.key);
+        self.end_wait(CallOutcome::Succeeded, None);
+    }
+
+    /// Ends the wait for a response. Only the first call counts.
+    fn end_wait(&self, outcome: CallOutcome, load: Option<LoadReport>) {
+        self.outcome.lock().get_or_insert_with(|| match self.first_byte_sent.get() {
+            Some(sent) if self.timed => self.balancer.end_wait(&self.choice, outcome, *sent, load),
+            // there is no response time to learn from
+            _ => {
+                self.balancer.end_wait(&self.choice, CallOutcome::Unknown, self.began, None);
+                outcome
+            }
+        });
+    }
+
+    /// Replaces the outcome of the response head, if there was one.
+    pub(crate) fn set_outcome(&self, outcome: CallOutcome) {
+        self.end_wait(outcome, None);
+        *self.outcome.lock() = Some(outcome);
     }
 
     /// Records a response head. The endpoint is judged at the end of the body, except in a trial
     /// whose response `may_be_endless`.
-    pub(crate) fn record_head(&self, may_be_endless: bool) {
-        if self.choice.trial && may_be_endless {
-            self.record_response();
-        } else if !self.responded.swap(true, Relaxed) {
-            self.record_wait();
+    pub(crate) fn record_head(
+        &self,
+        outcome: CallOutcome,
+        load: Option<LoadReport>,
+        may_be_endless: bool,
+    ) {
+        if self.responded.swap(true, Relaxed) {
+            return;
         }
+        if self.choice.trial && may_be_endless {
+            self.balancer.record_response(self.choice.key);
+        }
+        self.end_wait(outcome, load);
     }
 
-    /// Judges the endpoint by the outcome of the call. An error status is still a response.
+    /// Judges the endpoint by the outcome of the call. An error status does not eject it.
     pub(crate) fn record_outcome(&self, failure: Option<FailureReason>, is_complete: bool) {
         match failure {
             _ if self.failed.load(Relaxed) => {}
@@ -126,8 +155,11 @@ impl EndpointPick {
                 self.record_wait();
                 self.record_failure(EndpointFault::Hung);
             }
+            Some(FailureReason::Mesh(ReasonCode::Cancelled)) => {
+                self.end_wait(CallOutcome::Abandoned, None)
+            }
             Some(FailureReason::Mesh(_)) => {}
-            _ if is_complete => self.balancer.record_response(self.choice.key, None),
+            _ if is_complete => self.balancer.record_response(self.choice.key),
             _ => {}
         }
     }
@@ -158,6 +190,10 @@ impl EndpointPick {
     /// Records an endpoint failure. Only the first call counts.
     pub(crate) fn record_failure(&self, fault: EndpointFault) {
         if matches!(self.choice.key, PeerTarget::Endpoint(..)) && !self.failed.swap(true, Relaxed) {
+            if fault == EndpointFault::Hung {
+                self.end_wait(CallOutcome::Abandoned, None);
+            }
+            self.set_outcome(fault.outcome());
             self.balancer.record_failure(self.choice.key, fault, self.began);
         }
     }
@@ -191,6 +227,8 @@ impl fmt::Debug for EndpointPick {
 
 impl Drop for EndpointPick {
     fn drop(&mut self) {
-        self.balancer.release(self.choice.key, self.choice.trial);
+        self.end_wait(CallOutcome::Unknown, None);
+        let outcome = self.outcome.get_mut().unwrap_or(CallOutcome::Unknown);
+        self.balancer.release(&self.choice, outcome);
     }
 }

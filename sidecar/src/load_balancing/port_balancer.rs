@@ -3,8 +3,8 @@
 use crate::metrics::{BalanceMetrics, PortBalancerMetrics};
 use crate::peer::PeerTarget;
 use causeway_balance::{
-    Balancer, BalancerChoice, BalancerSettings, EndpointCandidate, EndpointFault, TrafficClass,
-    TrafficVolume,
+    Balancer, BalancerChoice, BalancerSettings, CallOutcome, EndpointCandidate, EndpointFault,
+    LoadReport, TrafficClass, TrafficVolume,
 };
 use causeway_model::{PortKey, ServiceName};
 use causeway_policy::route::CompiledRule;
@@ -143,7 +143,7 @@ impl PortBalancer {
         candidates: &[EndpointCandidate<PeerTarget>],
         evacuations: u8,
     ) -> Option<BalancerChoice<PeerTarget>> {
-        let random = [rand::random(), rand::random(), rand::random()];
+        let random = rand::random();
         let mut balancer = self.balancer.lock();
         let choice = balancer.choose_evacuated(evacuations, candidates, Instant::now(), random)?;
         let ejected = balancer.ejected();
@@ -161,6 +161,7 @@ impl PortBalancer {
             path = choice.tier.path,
             share = choice.share,
             trial = choice.trial,
+            overflow = ?choice.overflow,
             ejected,
             of = candidates.len(),
             "chose an endpoint"
@@ -177,17 +178,37 @@ impl PortBalancer {
         self.balancer.lock().accepted(target, took, Instant::now());
     }
 
-    pub(super) fn record_response(&self, target: PeerTarget, took: Option<Duration>) {
-        self.balancer.lock().answered(target, took, Instant::now());
+    pub(super) fn record_response(&self, target: PeerTarget) {
+        self.balancer.lock().answered(target, Instant::now());
     }
 
     pub(super) fn record_wait(&self, target: PeerTarget, after: Duration) {
         self.balancer.lock().waited(target, after, Instant::now());
     }
 
-    pub(super) fn release(&self, target: PeerTarget, trial: bool) {
+    /// See [`Balancer::end_wait`].
+    pub(super) fn end_wait(
+        &self,
+        choice: &BalancerChoice<PeerTarget>,
+        outcome: CallOutcome,
+        sent: Instant,
+        load: Option<LoadReport>,
+    ) -> CallOutcome {
+        if let Some(load) = &load {
+            tracing::debug!(endpoint = ?choice.key, ?load, "received a load report");
+        }
+        let now = Instant::now();
+        self.balancer.lock().end_wait(choice, outcome, now - sent, load, now)
+    }
+
+    /// Whether `spill-in-flight` is set.
+    pub(crate) fn has_in_flight_limit(&self) -> bool {
+        self.settings.spill_in_flight.is_some()
+    }
+
+    pub(super) fn release(&self, choice: &BalancerChoice<PeerTarget>, outcome: CallOutcome) {
         let mut balancer = self.balancer.lock();
-        balancer.ended(target, trial, Instant::now());
+        balancer.ended(choice, outcome, Instant::now());
         let ejected = balancer.ejected();
         drop(balancer);
         self.counts.set_ejected(ejected);

@@ -37,6 +37,7 @@ fn line(balances: &LoadBalancers, port: u16, targets: &[PeerTarget]) -> Arc<Port
         reachable: true,
         connected: true,
         tried: false,
+        takes_overflow: true,
     };
     let candidates: Vec<_> = targets.iter().map(candidate).collect();
     drop(EndpointPick::new(&line, &candidates, 0, ByteCounting::Live).unwrap());

@@ -1,5 +1,7 @@
 //! Selects the endpoint for the next attempt, and preconnects to likely later picks.
 
+mod spill_reason;
+
 use super::attempts::{
     AttemptRound, DISCOVERY_TIMEOUT, EndpointAttempt, FailedAttempts, is_unreachable,
 };
@@ -14,10 +16,11 @@ use crate::peer::{LocalIngress, PeerConnection, PeerTarget};
 use crate::routing::OutboundRoute;
 use causeway_balance::{LocalityTier, TrafficClass};
 use causeway_control::BalancingWatch;
-use causeway_model::{ClusterId, EvacuatedShares, Protocol};
+use causeway_model::{ClusterId, EvacuatedShares, Protocol, SpillReason};
 use causeway_policy::route::weighted_rendezvous;
 use causeway_wire::addresses::BalancingRules;
 use causeway_wire::view::ServiceView;
+use spill_reason::spill_reason;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -260,6 +263,8 @@ impl EndpointPicker {
             tracing::debug!("no gateway responds: preferring endpoints with a direct path");
             self.pool.prefer_direct(&mut found, tried);
         }
+        // a connection, or a client with affinity, would stay away long after the load has passed
+        let may_leave_cluster = access.http.is_some() || route.tcp_overflow;
         let offer = |(candidate, peer): &PooledCandidate<'_>| BalancerCandidate {
             key: candidate.target,
             tier: candidate.tier,
@@ -268,6 +273,9 @@ impl EndpointPicker {
             reachable: !self.balancers.is_suspect(candidate.target.cluster()),
             connected: peer.is_some() || self.in_process(candidate.target).is_some(),
             tried: tried.contains(&candidate.target),
+            takes_overflow: !candidate.is_evacuating
+                && rules.affinity_seconds == 0
+                && (may_leave_cluster || self.balancers.is_own(candidate.target.cluster())),
         };
         let mut all: Vec<_> = found.iter().map(offer).collect();
         if let Some(cluster) = round.failing_cluster()
@@ -300,6 +308,10 @@ impl EndpointPicker {
             counting,
         )?;
         let choice = pick.choice();
+        access.spill_reason = match spill_reason(choice, offered, &all[kept..], balancer) {
+            SpillReason::Other | SpillReason::Load if bound.is_some() => SpillReason::Affinity,
+            reason => reason,
+        };
         if let Some(mut favored) = favored {
             *favored = Instant::now().checked_add(affinity).map(|until| (choice.key, until.into()));
         }
@@ -312,19 +324,10 @@ impl EndpointPicker {
         let is_only_choice = !all.iter().any(is_alternative);
         let (chosen, peer) = found.iter().find(|(candidate, _)| candidate.target == choice.key)?;
         let protocol = chosen.offer.ports.protocol(route.port).unwrap_or_default();
-        let peer_access = match peer {
-            Some(peer) => {
-                if class == TrafficClass::Bulk && has_gateway && !self.pool.has(choice.key, class) {
-                    self.pool.warm(DialPlan::new(chosen, &route.service), class);
-                }
-                self.warm(found, choice.tier, balancer, route);
-                PeerAccess::Connected(Arc::clone(peer))
-            }
-            None => match self.in_process(choice.key) {
-                Some(ingress) => PeerAccess::InProcess(Arc::clone(ingress)),
-                None => PeerAccess::Dial(DialPlan::new(chosen, &route.service), class),
-            },
-        };
+        let peer_access = self.peer_access(chosen, peer.as_ref(), class, route);
+        if peer.is_some() {
+            self.warm(found, choice.tier, balancer, route);
+        }
         let attempt = EndpointAttempt {
             target: choice.key,
             limit: self.connect_timeout,
@@ -338,6 +341,29 @@ impl EndpointPicker {
         access.protocol = if detected_http { Protocol::Http } else { protocol };
         access.attempts += 1;
         Some((peer_access, attempt))
+    }
+
+    /// How to reach `chosen`. Also dials its connection for bulk traffic, if that is missing.
+    fn peer_access(
+        &self,
+        chosen: &OfferCandidate<'_>,
+        peer: Option<&Arc<PeerConnection>>,
+        class: TrafficClass,
+        route: &OutboundRoute,
+    ) -> PeerAccess {
+        let Some(peer) = peer else {
+            return match self.in_process(chosen.target) {
+                Some(ingress) => PeerAccess::InProcess(Arc::clone(ingress)),
+                None => PeerAccess::Dial(DialPlan::new(chosen, &route.service), class),
+            };
+        };
+        if class == TrafficClass::Bulk
+            && self.balancers.has_gateway()
+            && !self.pool.has(chosen.target, class)
+        {
+            self.pool.warm(DialPlan::new(chosen, &route.service), class);
+        }
+        PeerAccess::Connected(Arc::clone(peer))
     }
 
     /// Preconnects to endpoints at least as near as `chosen`, and to one endpoint of each cluster

@@ -303,12 +303,12 @@ impl RequestProxy {
         };
         match received {
             Ok(received) if is_denied(&received.head.headers) => {
-                access.record_response(received.head.status, &received.head.headers);
+                access.record_peer_response(&received.head);
                 let text = Box::pin(read_denial_text(received)).in_span(span).await;
                 refuse(ReasonCode::Denied, text, access)
             }
             Ok(received) if received.head.headers.contains_key(CLOSED) => {
-                access.record_response(received.head.status, &received.head.headers);
+                access.record_peer_response(&received.head);
                 let text = "the application was closing its connection, so the client's is closed";
                 let mut response = refuse(ReasonCode::UpstreamClosed, text.to_owned(), access);
                 response.extensions_mut().insert(WithholdResponse);
@@ -435,7 +435,7 @@ fn relay_response(
     if version != Version::HTTP_2 {
         head.restore_upgrade();
     }
-    access.record_response(head.status, &head.headers);
+    access.record_peer_response(&head);
     let mut body = MeshBody::new(reader.body(&head.headers, head.empty), lease.peer());
     // an outside client may stall at the first byte
     if caller == CallerKind::Outside

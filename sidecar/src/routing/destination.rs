@@ -16,6 +16,8 @@ pub(crate) struct OutboundRoute {
     pub(crate) view: ServiceWatch,
     /// Set if the application dialed an address of the platform.
     pub(crate) dialed: Option<Arc<DialedAddress>>,
+    /// Whether a route lets this TCP connection leave the cluster because of load.
+    pub(crate) tcp_overflow: bool,
 }
 
 /// An address whose owner can change while a connection to it is open.
@@ -29,7 +31,7 @@ pub(crate) struct DialedAddress {
 
 impl OutboundRoute {
     pub(crate) fn new(service: ServiceName, port: PortKey, view: ServiceWatch) -> Self {
-        Self { service, port, view, dialed: None }
+        Self { service, port, view, dialed: None, tcp_overflow: false }
     }
 
     /// The route to `port` of `name`.

@@ -141,6 +141,7 @@ impl PortRouteTable {
         route: &mut OutboundRoute,
     ) -> Result<Option<BackendConnectionPermit>, BackendLimitError> {
         let rule = self.routes.tcp_rule();
+        route.tcp_overflow = rule.spec().tcp_overflow;
         let state = self.rules.get(rule.id());
         let Some(backend) = rule.pick(state.map_or(0.0, |state| state.draw())) else {
             return Ok(None);

@@ -7,7 +7,9 @@ use super::listeners::ConfiguredListeners;
 use super::quiescence::InboundQuiescence;
 use crate::config::{ListenSpec, ServeSpec, SidecarConfig};
 use crate::health::{self, HealthMetrics, RefusingPorts};
-use crate::inbound::{AppConnector, EndUserVerifier, IdentityCounts, InboundProxy, PlaintextProxy};
+use crate::inbound::{
+    AppConnector, ApplicationLoad, EndUserVerifier, IdentityCounts, InboundProxy, PlaintextProxy,
+};
 use crate::names::ServiceDirectory;
 use crate::outbound::{
     AssignedIngress, AssignedListeners, MAX_PRECONNECTS, OutboundAdmission, OutboundBuilder,
@@ -225,6 +227,7 @@ impl DataPathBuilder<'_> {
             policy: policy(self.config, self.control, self.served.subscribe(), self.tasks),
             authorizer: Arc::clone(&outbound.authorizer),
             defaults: self.control.defaults(),
+            load: ApplicationLoad::default(),
             end_users: EndUserVerifier::new(publishers),
             clients: ClientRateLimits::new(self.control.routes()),
             app,

@@ -298,6 +298,7 @@ impl Setup<'_> {
             policy,
             authorizer,
             defaults: defaults.subscribe(),
+            load: crate::inbound::ApplicationLoad::default(),
             end_users: EndUserVerifier::new(publishers),
             callers: Some(platform.callers(self.cluster.facts.id)),
             clients: ClientRateLimits::new(routes.subscribe()),

@@ -60,6 +60,11 @@ pub struct RouteRule {
     /// When failing endpoints of the backends are ejected. Rules with the same backend share it.
     #[serde(skip_serializing_if = "Since::<4>::omit")]
     pub outlier_detection: Option<OutlierDetection>,
+    /// Whether new TCP connections may go to other clusters while the near endpoints are
+    /// overloaded, as requests do. Only a rule that matches everything applies to connections.
+    #[serde(skip_serializing_if = "Since::<5>::omit")]
+    #[schemars(extend("default" = false))]
+    pub tcp_overflow: bool,
 }
 
 checked!(RouteRule);

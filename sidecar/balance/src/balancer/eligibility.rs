@@ -107,9 +107,7 @@ impl Eligibility {
         let in_tier = |tier: LocalityTier, may: &dyn Fn(usize) -> bool| {
             let members = self.tiers.get(&tier)?.iter().copied();
             let pool: Vec<usize> = members.filter(|at| untried(at) && may(*at)).collect();
-            let up: Vec<usize> =
-                pool.iter().copied().filter(|at| candidates[*at].connected).collect();
-            Some(if up.is_empty() { pool } else { up }).filter(|pool| !pool.is_empty())
+            Some(prefer_connected(candidates, pool)).filter(|pool| !pool.is_empty())
         };
         let usable = |at: usize| self.available(at);
         let ejected = |at: usize| candidates[at].healthy && candidates[at].reachable;
@@ -120,6 +118,24 @@ impl Eligibility {
             .or_else(|| find(&unreachable))
             .or_else(|| find(&|_| true))?;
         Some((pool, false))
+    }
+
+    /// The candidates that may take a call from the one at the index `preferred`, nearest first.
+    pub(super) fn overflow_targets<K>(
+        &self,
+        candidates: &[EndpointCandidate<K>],
+        preferred: usize,
+    ) -> impl Iterator<Item = usize> {
+        let from = &candidates[preferred];
+        self.tiers.values().flatten().copied().filter(move |at| {
+            let to = &candidates[*at];
+            let is_allowed = if to.tier == from.tier {
+                to.takes_overflow || !from.takes_overflow
+            } else {
+                to.takes_overflow && !to.tier.stale && !to.tier.last_resort
+            };
+            is_allowed && *at != preferred && self.available(*at) && !to.tried
+        })
     }
 
     /// The next endpoint to get a trial: the one waiting longest in the nearest tier, up to the
@@ -133,6 +149,17 @@ impl Eligibility {
         };
         self.tiers.range(..=farthest).find_map(|(_, members)| waits(members))
     }
+}
+
+/// The connected candidates among the indices in `pool`, or all if none is connected.
+pub(super) fn prefer_connected<K>(
+    candidates: &[EndpointCandidate<K>],
+    mut pool: Vec<usize>,
+) -> Vec<usize> {
+    if pool.iter().any(|at| candidates[*at].connected) {
+        pool.retain(|at| candidates[*at].connected);
+    }
+    pool
 }
 
 /// How many of `count` endpoints may stay ejected. `others` is whether another tier has available

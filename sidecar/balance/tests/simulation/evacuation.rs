@@ -1,6 +1,6 @@
 //! Calls that follow an evacuation do not change where the others go.
 
-use causeway_balance::{Balancer, BalancerSettings, EndpointCandidate, LocalityTier};
+use causeway_balance::{Balancer, BalancerSettings, CallOutcome, EndpointCandidate, LocalityTier};
 use causeway_model::splitmix64;
 use std::time::{Duration, Instant};
 
@@ -14,6 +14,7 @@ fn remaining(percent: u64, distance: u8) -> u64 {
         reachable: true,
         connected: true,
         tried: false,
+        takes_overflow: true,
     };
     let all = [candidate(0, 0), candidate(1, distance)];
     let mut balancer = Balancer::new(BalancerSettings::default(), 1.0);
@@ -23,10 +24,10 @@ fn remaining(percent: u64, distance: u8) -> u64 {
         now += Duration::from_millis(400);
         let draw = |index: u64| splitmix64(4 * call + index) % 100;
         let evacuations = u8::from(draw(0) < percent);
-        let random = [1, 2, 3].map(|index| draw(index) as f64 / 100.0);
+        let random = [1, 2, 3, 3].map(|index| draw(index) as f64 / 100.0);
         let candidates = &all[usize::from(evacuations)..];
         if let Some(choice) = balancer.choose_evacuated(evacuations, candidates, now, random) {
-            balancer.ended(choice.key, false, now);
+            balancer.ended(&choice, CallOutcome::Unknown, now);
             count += u64::from(choice.key == 0);
         }
     }

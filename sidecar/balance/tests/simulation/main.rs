@@ -3,6 +3,8 @@
 
 mod ejection;
 mod evacuation;
+mod fleet;
+mod overflow;
 mod spill;
 mod steady;
 mod world;

@@ -1,7 +1,8 @@
 //! The simulated endpoints, client and clock.
 
 use causeway_balance::{
-    Balancer, BalancerChoice, BalancerSettings, EndpointCandidate, EndpointFault, LocalityTier,
+    Balancer, BalancerChoice, BalancerSettings, CallOutcome, EndpointCandidate, EndpointFault,
+    LocalityTier,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -42,8 +43,17 @@ impl Random {
         self.next() % most
     }
 
-    pub(crate) fn three(&mut self) -> [f64; 3] {
-        [self.unit(), self.unit(), self.unit()]
+    pub(crate) fn between(&mut self, least: f64, most: f64) -> f64 {
+        least + (most - least) * self.unit()
+    }
+
+    /// Exponentially distributed, with a mean of 1.
+    pub(crate) fn exponential(&mut self) -> f64 {
+        -(1.0 - self.unit()).ln()
+    }
+
+    pub(crate) fn draws(&mut self) -> [f64; 4] {
+        std::array::from_fn(|_| self.unit())
     }
 }
 
@@ -144,7 +154,7 @@ impl World {
         self.open.sort_by_key(|(at, _)| *at);
         while self.open.first().is_some_and(|(at, _)| *at <= until) {
             let (at, choice) = self.open.remove(0);
-            self.balancer.ended(choice.key, choice.trial, at);
+            self.balancer.ended(&choice, CallOutcome::Succeeded, at);
         }
     }
 
@@ -157,12 +167,13 @@ impl World {
             reachable: server.reachable,
             connected: true,
             tried: tried.contains(key),
+            takes_overflow: true,
         };
         self.servers.iter().map(candidate).collect()
     }
 
     pub(crate) fn choose(&mut self, tried: &BTreeSet<u32>) -> Option<BalancerChoice<u32>> {
-        let random = self.random.three();
+        let random = self.random.draws();
         self.balancer.choose(&self.candidates(tried), self.now, random)
     }
 
@@ -194,7 +205,7 @@ impl World {
     /// A long-tailed latency: half fixed and half exponential, with an extra stall in 1% of
     /// samples.
     fn latency(&mut self, mean: Duration) -> Duration {
-        let tail = -(1.0 - self.random.unit()).ln();
+        let tail = self.random.exponential();
         let stall = if self.random.unit() < 0.01 { ms(40) } else { Duration::ZERO };
         mean.mul_f64(0.5 + 0.5 * tail) + stall
     }
@@ -217,14 +228,16 @@ impl World {
         if let Some(fault) = fault {
             let random = self.random.unit();
             self.balancer.failed(choice.key, fault, began, end, random);
-            self.balancer.ended(choice.key, choice.trial, end);
+            self.balancer.end_wait(&choice, fault.outcome(), passes, None, end);
+            self.balancer.ended(&choice, fault.outcome(), end);
             return false;
         }
         self.balancer.accepted(choice.key, took / 5, end);
-        self.balancer.answered(choice.key, Some(took), end);
+        self.balancer.answered(choice.key, end);
+        self.balancer.end_wait(&choice, CallOutcome::Succeeded, took, None, end);
         match held {
             Some(held) => self.open.push((end + held, choice)),
-            None => self.balancer.ended(choice.key, choice.trial, end),
+            None => self.balancer.ended(&choice, CallOutcome::Succeeded, end),
         }
         true
     }

@@ -3,6 +3,7 @@
 use super::failure::RequestFailure;
 use crate::inbound::application::AppPoolKey;
 use crate::inbound::call::{InboundCall, InboundCaller};
+use crate::inbound::load::{LoadSource, MeasuredRequest};
 use crate::inbound::refusal::StreamRefusal;
 use crate::inbound::request::InboundRequest;
 use crate::inbound::unmeshed_caller::DialedApplication;
@@ -13,6 +14,8 @@ use causeway_http::{
 use causeway_runtime::workers::current_worker;
 use causeway_wire::CloseCode;
 use http::Version;
+use rustc_hash::FxBuildHasher;
+use std::hash::BuildHasher;
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::sync::SemaphorePermit;
@@ -82,6 +85,24 @@ impl<'a> Upstream<'a> {
             _ => AppPoolKey::Shared(addr, call.source_ips().first().copied(), current_worker()),
         };
         Ok(Self { outside_server, ..new(app.pool(), key) })
+    }
+
+    /// Counts the request toward the application's load. Servers outside the mesh have no reports.
+    pub(super) fn measure(&self) -> Option<MeasuredRequest<'a>> {
+        let inbound = self.call.inbound;
+        let source = match self.call.caller {
+            InboundCaller::Meshed(peer, _) if self.outside_server.is_none() => {
+                let identity = FxBuildHasher.hash_one(&peer.identity);
+                match peer.cluster == inbound.membership.cluster {
+                    true => LoadSource::Local(identity),
+                    false => LoadSource::Remote(identity),
+                }
+            }
+            InboundCaller::Meshed(..) | InboundCaller::Ingress(..) => return None,
+            InboundCaller::Unmeshed(_) => LoadSource::Unmeshed,
+        };
+        let (AppPoolKey::Shared(addr, ..) | AppPoolKey::Pinned(addr, _)) = &self.key;
+        inbound.load.begin(*addr, source)
     }
 
     /// Whether other clients use the same connections.

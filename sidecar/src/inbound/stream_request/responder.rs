@@ -8,9 +8,10 @@ use crate::local_response::{ErrorFormat, LocalResponse};
 use crate::peer::StreamPeer;
 use crate::relay::relay_tunnel;
 use bytes::Bytes;
+use causeway_balance::LoadReport;
 use causeway_http::{
-    AppBody, AppError, AppSender, CLOSED, InterimResponses, MessageWriteError, MessageWriter,
-    RefusingHop, ResponseHead, TunnelSource, encode_reset, frame,
+    AppBody, AppError, AppSender, CLOSED, EncodedLoad, InterimResponses, MessageWriteError,
+    MessageWriter, RefusingHop, ResponseHead, TunnelSource, encode_reset, frame,
 };
 use causeway_model::ReasonCode;
 use causeway_transport::DataSendStream;
@@ -38,6 +39,7 @@ pub(super) struct StreamResponder<'a> {
     pub(super) format: ErrorFormat,
     pub(super) tunnel_source: Option<TunnelSource>,
     progress: Progress,
+    load: Option<EncodedLoad>,
 }
 
 impl Responder for StreamResponder<'_> {
@@ -52,12 +54,17 @@ impl Responder for StreamResponder<'_> {
         let _ = self.writer.write_all(frames).await;
     }
 
+    fn set_load(&mut self, load: LoadReport) {
+        self.load = Some(load.encode());
+    }
+
     async fn send_response(
         &mut self,
         response: &mut Response<AppBody>,
         access: &mut AccessLogEntry,
     ) {
         let mut head = ResponseHead::of(response);
+        head.load = self.load;
         if !self.peer.supports_http_signals() {
             head.phrase = None;
         }
@@ -134,6 +141,7 @@ impl<'a> StreamResponder<'a> {
             format: ErrorFormat::Http,
             tunnel_source: None,
             progress: Progress::Nothing,
+            load: None,
         }
     }
 

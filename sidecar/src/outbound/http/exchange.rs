@@ -78,7 +78,7 @@ impl RequestSender {
             match read_final_head(&mut accepted.reader, &opener.interim).await {
                 Ok(head) if left > 0 && opener.take_crash_retry(&head) => {
                     tracing::debug!("retrying: the application closed without a response");
-                    access.record_response(head.status, &head.headers);
+                    access.record_peer_response(&head);
                     opener.avoid(access.endpoint());
                     self.retries.inc();
                 }
@@ -371,7 +371,7 @@ pub(super) async fn read_final_head(
     for _ in 0..=MAX_INTERIM {
         let head: ResponseHead = reader.head().await?;
         if !head.is_interim() {
-            return Ok(head);
+            return Ok(ResponseHead { load: reader.load(), ..head });
         }
         interim.forward(head);
     }

@@ -119,7 +119,7 @@ impl HedgeSender {
         access.mark_connected();
         let head = read_final_head(&mut accepted.reader, &InterimForwarder::default()).await;
         let head = head.inspect_err(|error| access.record_failure(error.reason(), error)).ok()?;
-        access.record_response(head.status, &head.headers);
+        access.record_peer_response(&head);
         let is_usable = !head.status.is_server_error()
             && !is_rate_limited(&head.headers)
             && !is_denied(&head.headers);

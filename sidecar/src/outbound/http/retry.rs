@@ -87,7 +87,7 @@ impl RoutedSender {
                 {
                     pick.record_failure(EndpointFault::Broken);
                 }
-                access.record_response(head.status, &head.headers);
+                access.record_peer_response(head);
             }
             if let Err(failure) = &attempt {
                 tracing::debug!(reason = %failure.reason(), %failure, "got no response");

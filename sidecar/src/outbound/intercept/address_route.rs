@@ -44,8 +44,10 @@ impl AddressRoute {
             is_direct: subscription.is_none(),
             reassigned: CancellationToken::new(),
         };
-        let route =
-            OutboundRoute { service, port: PortKey::tcp(port), view, dialed: Some(dialed.into()) };
+        let route = OutboundRoute {
+            dialed: Some(dialed.into()),
+            ..OutboundRoute::new(service, PortKey::tcp(port), view)
+        };
         Some(Self { route, answer, updates, instance_view, subscription })
     }
 

@@ -1,0 +1,194 @@
+//! Compares the expected cost of the preferred endpoint with that of all others.
+//!
+//! A cost is a time in seconds: response time with queueing, a penalty for the chance of failure,
+//! and for a farther endpoint the round trip and a price. A call moves with a probability that
+//! grows with its relative gain, which keeps callers with stale information from moving all at once
+//! (Fischer and Vöcking, "Adaptive routing with stale information", 2005).
+
+use crate::LocalityTier;
+use crate::endpoint_load::EndpointLoad;
+use std::time::Instant;
+
+/// A failure costs this many usual response times, and at least [`MIN_FAILURE_PENALTY`] seconds.
+const FAILURE_PENALTY: f64 = 50.0;
+const MIN_FAILURE_PENALTY: f64 = 5.0;
+/// A failure rate up to this is no reason to move.
+const TOLERATED_FAILURES: f64 = 0.005;
+/// The assumed chance of being shed at the limit.
+const SHED_CHANCE_AT_LIMIT: f64 = 0.2;
+/// Costs within this ratio are equal.
+const EQUAL_RATIO: f64 = 1.25;
+/// The price of a farther tier: its cost counts this many times, plus a fixed part in seconds.
+const PRICE_RATIO: f64 = 1.5;
+const ZONE_PRICE: f64 = 0.01;
+const REGION_PRICE: f64 = 0.02;
+/// A call stays with the ratio of the costs to this power.
+const SENSITIVITY: i32 = 4;
+/// How long a farther endpoint's latency is remembered, in seconds. If it is as slow as the near
+/// ones, the cause is behind all of them.
+const LATENCY_MEMORY: f64 = 60.0;
+/// A report at an application's limit is remembered this many times longer, because callers that
+/// return too early get errors.
+const SHED_MEMORY_RATIO: f64 = 10.0;
+/// A report that is this many seconds older than the newest of its tier says less than that one.
+const SUPERSEDED_AFTER: f64 = 1.0;
+
+/// Why a call did not go to the endpoint that locality and health prefer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OverflowCause {
+    /// That endpoint fails more calls than others.
+    Failing,
+    /// It has a standing queue, or is about to shed calls.
+    Overloaded,
+}
+
+/// An endpoint that could get the call.
+#[derive(Clone, Copy)]
+pub(super) struct Alternative<'a> {
+    /// Its index among the candidates.
+    pub(super) at: usize,
+    pub(super) tier: LocalityTier,
+    pub(super) load: &'a EndpointLoad,
+}
+
+/// The comparison for one call.
+pub(super) struct CostComparison<'a> {
+    preferred: Alternative<'a>,
+    others: &'a [Alternative<'a>],
+    /// The cost of a call without queueing or failures. No endpoint costs less.
+    floor: f64,
+    penalty: f64,
+    /// The time constant with which a reported queue is forgotten, in seconds.
+    queue_memory: f64,
+    now: Instant,
+}
+
+impl<'a> CostComparison<'a> {
+    /// Whether there can be a reason to leave an endpoint with `load`.
+    pub(super) fn is_needed(load: &EndpointLoad, now: Instant) -> bool {
+        load.is_congested() || load.proven_failure_rate(now) > TOLERATED_FAILURES
+    }
+
+    /// `others` are ordered by tier.
+    pub(super) fn new(
+        preferred: Alternative<'a>,
+        others: &'a [Alternative<'a>],
+        queue_memory: f64,
+        now: Instant,
+    ) -> Self {
+        let floor = preferred.load.report.baseline.max(0.001);
+        let slowest = others.iter().map(|other| other.load.report.baseline).fold(floor, f64::max);
+        let penalty = (slowest * FAILURE_PENALTY).max(MIN_FAILURE_PENALTY);
+        Self { preferred, others, floor, penalty, queue_memory, now }
+    }
+
+    /// Returns equally cheap candidates of one tier, if the call moves. `random` is from 0 to 1.
+    pub(super) fn decide(&self, random: f64) -> Option<(Vec<usize>, OverflowCause)> {
+        let load = self.preferred.load;
+        let queueing = self.queueing_cost(load);
+        let failing = (load.proven_failure_rate(self.now) - TOLERATED_FAILURES).max(0.0);
+        let failing = failing * self.penalty;
+        let cause = if failing > queueing - self.floor && !load.is_queue_too_long {
+            OverflowCause::Failing
+        } else {
+            OverflowCause::Overloaded
+        };
+        let costs = self.costs(cause, random);
+        let (cheapest, least) = costs.iter().min_by(|(_, one), (_, other)| one.total_cmp(other))?;
+        if random < (least / (queueing + failing)).powi(SENSITIVITY) {
+            return None;
+        }
+        let equal = costs
+            .iter()
+            .filter(|(other, cost)| other.tier == cheapest.tier && *cost <= least * EQUAL_RATIO);
+        Some((equal.map(|(other, _)| other.at).collect(), cause))
+    }
+
+    /// The cost of each other endpoint that may take the call.
+    fn costs(&self, cause: OverflowCause, random: f64) -> Vec<(Alternative<'a>, f64)> {
+        let mut costs = Vec::with_capacity(self.others.len());
+        for tier in self.others.chunk_by(|one, next| one.tier == next.tier) {
+            let newest = self.newest(tier);
+            let assumed = self.assumed_failure_rate(tier);
+            for other in tier {
+                if cause == OverflowCause::Overloaded && self.is_reserved(other, random) {
+                    continue;
+                }
+                let time = self.response_time(other, newest);
+                let least = if other.load.has_report() { 0.0 } else { assumed };
+                let failing = other.load.likely_failure_rate(self.now).max(least) * self.penalty;
+                costs.push((*other, self.with_price(time + failing, other.tier)));
+            }
+        }
+        costs
+    }
+
+    /// The endpoint with the latest report in `tier`, which may be the preferred one.
+    fn newest(&self, tier: &[Alternative<'a>]) -> &'a EndpointLoad {
+        let is_own = tier.iter().any(|other| other.tier == self.preferred.tier);
+        let loads =
+            tier.iter().map(|other| other.load).chain(is_own.then_some(self.preferred.load));
+        let newest = loads.min_by(|one, other| one.age(self.now).total_cmp(&other.age(self.now)));
+        newest.unwrap_or(self.preferred.load)
+    }
+
+    /// The endpoints of a tier share their load, so the `newest` report stands in for old ones.
+    fn response_time(&self, other: &Alternative<'_>, newest: &EndpointLoad) -> f64 {
+        if !newest.has_report() {
+            return self.floor;
+        }
+        let estimate = |load: &EndpointLoad| {
+            let queueing = self.queueing_cost(load);
+            if other.tier <= self.preferred.tier {
+                return queueing;
+            }
+            queueing.max(load.report.latency * (-load.age(self.now) / LATENCY_MEMORY).exp())
+        };
+        let lag = other.load.age(self.now) - newest.age(self.now);
+        let weight = (-lag / SUPERSEDED_AFTER).exp();
+        weight * estimate(other.load) + (1.0 - weight) * estimate(newest)
+    }
+
+    /// An endpoint without a report is expected to be like the best of its tier, once two have one.
+    fn assumed_failure_rate(&self, tier: &[Alternative<'_>]) -> f64 {
+        let known = tier.iter().filter(|one| one.load.has_report());
+        if known.clone().count() < 2 {
+            return 0.0;
+        }
+        known.map(|one| one.load.likely_failure_rate(self.now)).fold(1.0, f64::min)
+    }
+
+    /// The response time with the current queue, plus the risk of being shed.
+    fn queueing_cost(&self, load: &EndpointLoad) -> f64 {
+        if !load.is_congested() {
+            return self.floor;
+        }
+        let ratio = 1.0 + SHED_MEMORY_RATIO * load.shed_risk(load.report.waiting.into()).min(1.0);
+        let waiting = load.waiting((-load.age(self.now) / (self.queue_memory * ratio)).exp());
+        let time = (waiting + 1.0) * load.report.delay_per_call;
+        time.max(self.floor)
+            + (SHED_CHANCE_AT_LIMIT * load.shed_risk(waiting)).min(1.0) * self.penalty
+    }
+
+    /// Whether an endpoint in another region needs its capacity for its own callers.
+    fn is_reserved(&self, other: &Alternative<'_>, random: f64) -> bool {
+        if !self.leaves_region(other.tier) || !other.load.report.has_local_callers {
+            return false;
+        }
+        let acceptable = other.load.report.baseline.max(self.floor) * EQUAL_RATIO + ZONE_PRICE;
+        1.0 - random > (acceptable / self.queueing_cost(other.load)).powi(SENSITIVITY)
+    }
+
+    fn leaves_region(&self, tier: LocalityTier) -> bool {
+        tier > self.preferred.tier && tier.is_remote()
+    }
+
+    fn with_price(&self, cost: f64, tier: LocalityTier) -> f64 {
+        if tier <= self.preferred.tier {
+            return cost * EQUAL_RATIO;
+        }
+        let price = if self.leaves_region(tier) { REGION_PRICE } else { ZONE_PRICE };
+        let detour = (tier.round_trip() - self.preferred.tier.round_trip()).max(0.0);
+        cost * PRICE_RATIO + price + detour
+    }
+}

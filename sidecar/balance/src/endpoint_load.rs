@@ -1,0 +1,133 @@
+//! What one caller knows about the queue and the failures of an endpoint.
+
+use crate::failure_rate::FailureRate;
+use crate::{CallOutcome, LoadEstimator, LoadReport, WaitingCall};
+use std::time::{Duration, Instant};
+
+/// Calls risk being shed from this share of an application's limit.
+const SAFE_UTILIZATION: f64 = 0.5;
+/// Reported failures concern other callers once this one has missed so many that were expected.
+const MAX_MISSED_FAILURES: f64 = 3.0;
+
+/// The latest load report of an endpoint, and the caller's own results.
+#[derive(Debug, Default)]
+pub(crate) struct EndpointLoad {
+    pub(crate) report: LoadReport,
+    reported_at: Option<Instant>,
+    /// This caller's waiting calls at that time.
+    own_at_report: u32,
+    /// Whether the endpoint's sidecar sends reports. Otherwise they come from `own`.
+    sends_reports: bool,
+    /// Callers give up because of the reported queue, so the endpoint is not hung.
+    pub(crate) is_queue_too_long: bool,
+    own: LoadEstimator,
+    failures: FailureRate,
+    successes_since_failure: Option<u32>,
+}
+
+impl EndpointLoad {
+    pub(crate) fn begin(&mut self) -> WaitingCall {
+        self.own.begin()
+    }
+
+    /// Ends the wait of `call`. Returns the outcome to hold against the endpoint.
+    pub(crate) fn end_wait(
+        &mut self,
+        call: WaitingCall,
+        outcome: CallOutcome,
+        elapsed: Duration,
+        report: Option<LoadReport>,
+        now: Instant,
+    ) -> CallOutcome {
+        let queued = f64::from(self.report.waiting) * self.report.delay_per_call;
+        if outcome == CallOutcome::Abandoned {
+            self.is_queue_too_long =
+                self.sends_reports && queued - self.report.baseline > elapsed.as_secs_f64() / 2.0;
+        } else if queued == 0.0 {
+            self.is_queue_too_long = false;
+        }
+        if let Some(report) = report {
+            self.own.cancel();
+            self.sends_reports = true;
+            self.report = report;
+        } else if self.sends_reports || outcome == CallOutcome::Unknown {
+            self.own.cancel();
+            return outcome;
+        } else {
+            self.report = self.own.finish(call, 0, outcome, elapsed, now);
+        }
+        self.reported_at = Some(now);
+        self.own_at_report = self.own.waiting();
+        let is_rejection = matches!(outcome, CallOutcome::Unavailable | CallOutcome::Throttled);
+        if is_rejection && self.report.is_explained { CallOutcome::Unknown } else { outcome }
+    }
+
+    pub(crate) fn record_outcome(&mut self, outcome: CallOutcome, now: Instant) {
+        if outcome.is_error() {
+            self.failures.record(true, now);
+            self.successes_since_failure = Some(0);
+        } else if outcome == CallOutcome::Succeeded {
+            self.failures.record(false, now);
+            self.successes_since_failure =
+                self.successes_since_failure.map(|count| count.saturating_add(1));
+        }
+    }
+
+    pub(crate) fn forget_failures(&mut self) {
+        self.failures = FailureRate::default();
+        self.successes_since_failure = None;
+    }
+
+    pub(crate) fn has_report(&self) -> bool {
+        self.reported_at.is_some()
+    }
+
+    /// The age of the report in seconds; infinite without one.
+    pub(crate) fn age(&self, now: Instant) -> f64 {
+        self.reported_at.map_or(f64::INFINITY, |at| now.saturating_duration_since(at).as_secs_f64())
+    }
+
+    /// Whether the endpoint has reported a standing queue or a limit.
+    pub(crate) fn is_congested(&self) -> bool {
+        self.report.delay_per_call > 0.0 || self.report.limit > 0
+    }
+
+    /// The calls that a new one would find waiting. As in C3 (Suresh et al., 2015), the caller's
+    /// own are current. Those of others count by the `freshness` of the report, from 0 to 1.
+    pub(crate) fn waiting(&self, freshness: f64) -> f64 {
+        let others = f64::from(self.report.waiting) - f64::from(self.own_at_report);
+        (others * freshness + f64::from(self.own.waiting())).max(0.0)
+    }
+
+    /// How close a call that finds `waiting` others is to being shed: 0 if safe, 1 at the limit.
+    pub(crate) fn shed_risk(&self, waiting: f64) -> f64 {
+        if self.report.limit == 0 {
+            return 0.0;
+        }
+        let utilization = waiting / f64::from(self.report.limit);
+        let risk = (utilization - SAFE_UTILIZATION) / (1.0 - SAFE_UTILIZATION);
+        risk.max(0.0).powi(3)
+    }
+
+    /// The failure rate that is certain enough to leave the endpoint. The reported rate only
+    /// counts if this caller is affected too: others may send requests that fail anywhere.
+    pub(crate) fn proven_failure_rate(&self, now: Instant) -> f64 {
+        let Some(successes) = self.successes_since_failure else { return 0.0 };
+        let own = self.failures.lower_bound(now);
+        let reported = self.reported_failures().lower_bound(now);
+        if f64::from(successes) * reported < MAX_MISSED_FAILURES { own.max(reported) } else { own }
+    }
+
+    /// The failure rate to expect when moving calls to the endpoint.
+    pub(crate) fn likely_failure_rate(&self, now: Instant) -> f64 {
+        self.failures.mean(now).max(self.reported_failures().mean(now))
+    }
+
+    fn reported_failures(&self) -> FailureRate {
+        FailureRate {
+            failures: self.report.failures.into(),
+            calls: self.report.calls.into(),
+            updated: self.reported_at,
+        }
+    }
+}

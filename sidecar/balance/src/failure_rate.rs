@@ -1,0 +1,52 @@
+//! The share of recent calls that failed.
+
+use std::time::Instant;
+
+/// The counts cover about this many calls, so that a new fault soon outweighs earlier successes.
+const WINDOW: f64 = 200.0;
+/// The time constant of the counts, in seconds. A full window of failures expires in 45 s.
+const MEMORY: f64 = 10.0;
+/// Standard deviations between the count of failures and its lower bound.
+const CONFIDENCE: f64 = 1.5;
+
+/// Exponentially weighted counts of calls and failures.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct FailureRate {
+    pub(crate) failures: f64,
+    pub(crate) calls: f64,
+    pub(crate) updated: Option<Instant>,
+}
+
+impl FailureRate {
+    pub(crate) fn record(&mut self, has_failed: bool, now: Instant) {
+        let kept = self.decay(now) * (1.0 - 1.0 / WINDOW);
+        self.calls = self.calls * kept + 1.0;
+        self.failures = self.failures * kept + f64::from(has_failed);
+        self.updated = Some(now);
+    }
+
+    /// The observed rate. It falls to 0 once less than a tenth of a call is left in the counts.
+    pub(crate) fn mean(&self, now: Instant) -> f64 {
+        if self.failures == 0.0 {
+            return 0.0;
+        }
+        let kept = self.decay(now);
+        self.failures * kept / (self.calls * kept).max(0.1)
+    }
+
+    /// The lower confidence bound. It falls to 0 as the counts age, so that an avoided endpoint is
+    /// tried again, as in the discounted UCB algorithm (Garivier and Moulines, 2011).
+    pub(crate) fn lower_bound(&self, now: Instant) -> f64 {
+        if self.failures <= CONFIDENCE * CONFIDENCE {
+            return 0.0;
+        }
+        let kept = self.decay(now);
+        let failures = self.failures * kept;
+        (failures - CONFIDENCE * failures.sqrt()).max(0.0) / (self.calls * kept).max(1.0)
+    }
+
+    fn decay(&self, now: Instant) -> f64 {
+        let Some(updated) = self.updated else { return 0.0 };
+        (-now.saturating_duration_since(updated).as_secs_f64() / MEMORY).exp()
+    }
+}

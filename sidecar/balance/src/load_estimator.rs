@@ -1,0 +1,139 @@
+//! Derives an endpoint's load from the calls that it gets.
+
+mod queue;
+mod quota;
+mod shed_limit;
+
+use crate::failure_rate::FailureRate;
+use crate::load_report::LoadReport;
+use queue::QueueDetector;
+use quota::QuotaDetector;
+use shed_limit::ShedLimit;
+use std::time::{Duration, Instant};
+
+/// How long after its last call a local caller still has priority.
+const LOCAL_CALLER_MEMORY: Duration = Duration::from_secs(10);
+
+/// What the result of a call says about its endpoint.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CallOutcome {
+    /// A response that reports no problem of the server.
+    Succeeded,
+    /// A server error, a reset or a timeout.
+    Failed,
+    /// 503 or `UNAVAILABLE`: a fault, or overload.
+    Unavailable,
+    /// 429 or `RESOURCE_EXHAUSTED`: a fault, overload, or the caller's quota.
+    Throttled,
+    /// The caller left before the response.
+    Abandoned,
+    /// Nothing, as when a policy denies the call.
+    Unknown,
+}
+
+impl CallOutcome {
+    /// Whether the caller got an error from the endpoint.
+    pub fn is_error(self) -> bool {
+        matches!(self, Self::Failed | Self::Unavailable | Self::Throttled)
+    }
+}
+
+/// A call that waits for its response head.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct WaitingCall {
+    /// The number of calls that were waiting when it arrived.
+    ahead: u32,
+}
+
+/// Estimates the load on one port of an endpoint. The server's sidecar runs it on the calls of all
+/// callers. A caller runs it on its own calls if it gets no reports.
+#[derive(Debug, Default)]
+pub struct LoadEstimator {
+    waiting: u32,
+    queue: QueueDetector,
+    limit: ShedLimit,
+    quota: QuotaDetector,
+    failures: FailureRate,
+    local_callers_until: Option<Instant>,
+}
+
+impl LoadEstimator {
+    /// Counts a new call, until [`finish`](Self::finish).
+    pub fn begin(&mut self) -> WaitingCall {
+        let call = WaitingCall { ahead: self.waiting };
+        self.waiting = self.waiting.saturating_add(1);
+        call
+    }
+
+    /// Records that a caller is in the endpoint's own cluster.
+    pub fn record_local_caller(&mut self, now: Instant) {
+        self.local_callers_until = Some(now + LOCAL_CALLER_MEMORY);
+    }
+
+    /// Records how the wait of `call` ended after `elapsed`, and returns the report for its
+    /// response. `caller` is the same for all calls of one client identity.
+    pub fn finish(
+        &mut self,
+        call: WaitingCall,
+        caller: u64,
+        outcome: CallOutcome,
+        elapsed: Duration,
+        now: Instant,
+    ) -> LoadReport {
+        self.cancel();
+        let ahead = f64::from(call.ahead);
+        let seconds = elapsed.as_secs_f64();
+        let mut is_explained = false;
+        match outcome {
+            CallOutcome::Succeeded => {
+                self.failures.record(false, now);
+                self.quota.record_served(caller);
+                self.limit.record_served(ahead, now + elapsed);
+                self.queue.record(seconds, ahead, now);
+            }
+            CallOutcome::Abandoned if seconds > self.queue.latency => {
+                self.queue.record(seconds, ahead, now);
+            }
+            CallOutcome::Throttled if self.quota.explains(caller, now) => is_explained = true,
+            CallOutcome::Throttled | CallOutcome::Unavailable => {
+                // shedding takes less time than the work that it saves
+                is_explained = seconds < self.queue.latency / 2.0
+                    && self.limit.explains(ahead, self.queue.ahead, now);
+            }
+            CallOutcome::Failed | CallOutcome::Abandoned | CallOutcome::Unknown => {}
+        }
+        if outcome.is_error() && !is_explained {
+            self.failures.record(true, now);
+        }
+        LoadReport { is_explained, ..self.report(now) }
+    }
+
+    /// Records that a call failed after a successful response head.
+    pub fn record_late_failure(&mut self) {
+        self.failures.failures = (self.failures.failures + 1.0).min(self.failures.calls);
+    }
+
+    /// Ends a wait without learning from it.
+    pub(crate) fn cancel(&mut self) {
+        self.waiting = self.waiting.saturating_sub(1);
+    }
+
+    pub(crate) fn waiting(&self) -> u32 {
+        self.waiting
+    }
+
+    #[expect(clippy::cast_possible_truncation, reason = "the casts saturate")]
+    fn report(&self, now: Instant) -> LoadReport {
+        LoadReport {
+            waiting: self.waiting,
+            latency: self.queue.latency,
+            baseline: self.queue.baseline,
+            delay_per_call: self.queue.delay_per_call(now),
+            limit: (self.limit.get(now) + 0.5) as u16,
+            failures: (self.failures.failures + 0.5) as u8,
+            calls: (self.failures.calls + 0.5) as u8,
+            is_explained: false,
+            has_local_callers: self.local_callers_until > Some(now),
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! Detects a standing queue in front of an application.
+//!
+//! As in CoDel (RFC 8289), a queue only counts if it delays every call for a whole interval. Bursts
+//! and long polls delay only some. Little's law then gives the delay per waiting call.
+
+use crate::load_report::MAX_LATENCY;
+use std::time::{Duration, Instant};
+
+/// A call is delayed if it takes this many times the baseline, plus [`NOISE`].
+const DELAYED_RATIO: f64 = 1.5;
+/// Scheduling delays, in seconds.
+const NOISE: f64 = 0.005;
+/// All calls must be delayed for this long, and at least [`MIN_DELAYED`] of them.
+const INTERVAL: Duration = Duration::from_millis(100);
+const MIN_DELAYED: u32 = 8;
+/// A queue must add this many calls to those that usually wait.
+const MIN_LENGTH: f64 = 6.0;
+/// A queue that callers have drained is expected back for this long.
+const HOLD: Duration = Duration::from_secs(3);
+/// The additional time while the endpoint has more calls than usual.
+const BUSY_HOLD: Duration = Duration::from_secs(20);
+/// The recent averages cover this many calls, or [`RECENT_SECONDS`] if that is less.
+const RECENT_CALLS: f64 = 32.0;
+const RECENT_SECONDS: f64 = 0.5;
+/// The time constant of the baseline.
+const BASELINE_SECONDS: f64 = 60.0;
+/// A sample counts as at most this many times the average, which limits the effect of long polls.
+const MAX_SAMPLE_RATIO: f64 = 3.0;
+/// A long poll takes at least this many times the baseline.
+const LONG_POLL_RATIO: f64 = 10.0;
+/// The baseline ignores growing concurrency after this many calls in a row above it.
+const MAX_ABOVE_BASELINE: u32 = 4;
+
+/// Recent and long-term averages of latency, in seconds, and of concurrency.
+#[derive(Debug, Default)]
+pub(super) struct QueueDetector {
+    pub(super) latency: f64,
+    /// How many calls were waiting when a recent one arrived.
+    pub(super) ahead: f64,
+    pub(super) baseline: f64,
+    baseline_ahead: f64,
+    baseline_samples: f64,
+    above_baseline: u32,
+    /// Delayed calls in a row, and when the first of them ended.
+    delayed: Option<(u32, Instant)>,
+    standing_until: Option<Instant>,
+    /// When a call was last answered without delay, like those before it.
+    undelayed_at: Option<Instant>,
+    updated: Option<Instant>,
+}
+
+impl QueueDetector {
+    /// Records a call that took `latency` and had `ahead` calls before it.
+    pub(super) fn record(&mut self, latency: f64, ahead: f64, now: Instant) {
+        if self.is_long_poll(latency, now) {
+            return;
+        }
+        let latency = latency.min(MAX_LATENCY.as_secs_f64());
+        let Some(updated) = self.updated.replace(now) else {
+            self.latency = latency;
+            self.ahead = ahead;
+            return self.update_baseline(latency, ahead, 0.0);
+        };
+        let gap = now.saturating_duration_since(updated).as_secs_f64();
+        let weight = (gap / RECENT_SECONDS).clamp(1.0 / RECENT_CALLS, 1.0);
+        let sample = latency.min(self.latency * MAX_SAMPLE_RATIO + NOISE);
+        self.latency += (sample - self.latency) * weight;
+        self.ahead += (ahead - self.ahead) * weight;
+
+        let may_be_queued = self.is_standing(now) || self.above_baseline >= MAX_ABOVE_BASELINE;
+        if !may_be_queued || ahead <= self.baseline_ahead.max(1.0) {
+            self.update_baseline(sample, ahead, gap);
+        }
+        self.above_baseline =
+            if latency > self.baseline { self.above_baseline.saturating_add(1) } else { 0 };
+        self.detect(latency, ahead, now);
+    }
+
+    /// The delay that each waiting call adds; 0 without a standing queue.
+    pub(super) fn delay_per_call(&self, now: Instant) -> f64 {
+        if self.is_standing(now) { self.latency / (self.ahead + 1.0) } else { 0.0 }
+    }
+
+    /// A slow call that was already waiting while others had no delay was not in a queue.
+    fn is_long_poll(&self, latency: f64, now: Instant) -> bool {
+        if latency >= MAX_LATENCY.as_secs_f64() && !self.is_standing(now) {
+            return true;
+        }
+        let was_waiting = |at| now.saturating_duration_since(at).as_secs_f64() < latency;
+        latency > self.baseline * LONG_POLL_RATIO + INTERVAL.as_secs_f64()
+            && self.undelayed_at.is_some_and(was_waiting)
+    }
+
+    fn is_standing(&self, now: Instant) -> bool {
+        let Some(until) = self.standing_until else { return false };
+        let is_busy = self.ahead >= self.baseline_ahead + MIN_LENGTH;
+        now < until || is_busy && now < until + BUSY_HOLD
+    }
+
+    fn update_baseline(&mut self, latency: f64, ahead: f64, gap: f64) {
+        self.baseline_samples += 1.0;
+        let weight = (gap / BASELINE_SECONDS).min(1.0 / RECENT_CALLS);
+        let weight = weight.max(1.0 / self.baseline_samples);
+        self.baseline += (latency - self.baseline) * weight;
+        self.baseline_ahead += (ahead - self.baseline_ahead) * weight;
+    }
+
+    fn detect(&mut self, latency: f64, ahead: f64, now: Instant) {
+        let target = self.baseline * DELAYED_RATIO + NOISE;
+        if latency <= target {
+            self.delayed = None;
+            if self.latency <= target {
+                self.undelayed_at = Some(now);
+            }
+            return;
+        }
+        let (count, since) = self.delayed.get_or_insert((0, now));
+        *count = count.saturating_add(1);
+        let begins = *count >= MIN_DELAYED
+            && now.saturating_duration_since(*since) >= INTERVAL
+            && ahead >= self.baseline_ahead + MIN_LENGTH;
+        let continues = self.is_standing(now) && self.latency > target;
+        if begins || continues {
+            self.standing_until = Some(now + HOLD + Duration::from_secs_f64(latency));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn slow_calls_are_a_queue_unless_later_ones_have_overtaken_them() {
+        for (ended_after, is_queue) in [(1, false), (5, true)] {
+            let mut queue = QueueDetector::default();
+            let mut now = Instant::now();
+            (0..100).for_each(|_| queue.record(0.01, 1.0, now));
+            now += Duration::from_secs(ended_after);
+            for _ in 0..20 {
+                now += Duration::from_millis(20);
+                queue.record(3.0, 100.0, now);
+            }
+            assert_eq!(queue.is_standing(now), is_queue);
+        }
+    }
+}

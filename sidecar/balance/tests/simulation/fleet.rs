@@ -1,0 +1,102 @@
+//! 500 clients with real balancers call queueing servers with real load estimators. Each scenario
+//! also runs with a random choice of endpoint. `SEEDS` sets their number, and `SEED` runs one.
+
+mod engine;
+mod measures;
+mod scenario;
+mod single_client;
+
+use engine::{Policy, simulate};
+use measures::{Timeline, best_assignment};
+use scenario::{INCIDENT, SECONDS, SITUATIONS, Scenario, Situation};
+use std::ops::Range;
+
+/// The part of the incident in which every client has had time to notice it.
+const SETTLED: Range<usize> = INCIDENT.start + 10..INCIDENT.end;
+
+/// The result of one scenario, in percent of its calls.
+#[derive(Debug)]
+struct Summary {
+    /// Success over the whole run, compared with a random choice and with the best assignment.
+    below_random: f64,
+    below_best: f64,
+    /// Calls that left their zone, beyond those that had to.
+    excess_moved: f64,
+    oscillation: f64,
+}
+
+impl Summary {
+    fn new(scenario: &Scenario, balanced: &Timeline) -> Self {
+        let success = balanced.total(0..SECONDS).success();
+        let best = best_assignment(scenario);
+        Self {
+            below_random: simulate(scenario, Policy::Random).total(0..SECONDS).success() - success,
+            below_best: best.success - success,
+            excess_moved: balanced.total(SETTLED).moved() - best.moved,
+            oscillation: balanced.oscillation(SETTLED),
+        }
+    }
+
+    fn is_acceptable(&self, scenario: &Scenario) -> bool {
+        let max_moved = match scenario.situation {
+            // resets eject endpoints, wherever they happen
+            Situation::CommonError if scenario.error.is_none() => 100.0,
+            // bursts reach the limits of small servers
+            Situation::Calm | Situation::LongPolls | Situation::Quota
+                if scenario.servers.iter().any(|server| server.limit < 20) =>
+            {
+                5.0
+            }
+            Situation::Calm | Situation::LongPolls | Situation::Quota => 1.0,
+            // each client has to try other places to learn that they are no better
+            Situation::SlowDatabase | Situation::CommonError => 10.0,
+            _ => 100.0,
+        };
+        self.below_random <= 1.0 && self.oscillation <= 10.0 && self.excess_moved <= max_moved
+    }
+}
+
+fn print_table(results: &[(Situation, Summary)]) {
+    println!("mean/worst points: below random, below best, moved in excess, oscillation");
+    for situation in SITUATIONS {
+        let column = |value: fn(&Summary) -> f64| {
+            let matching = results.iter().filter(|(of, _)| *of == situation);
+            let values: Vec<f64> = matching.map(|(_, summary)| value(summary)).collect();
+            let mean = values.iter().sum::<f64>() / values.len() as f64;
+            format!("{mean:7.2}/{:<6.2}", values.into_iter().fold(f64::NAN, f64::max))
+        };
+        println!(
+            "{} {} {} {} {situation:?}",
+            column(|summary| summary.below_random),
+            column(|summary| summary.below_best),
+            column(|summary| summary.excess_moved),
+            column(|summary| summary.oscillation),
+        );
+    }
+}
+
+#[test]
+fn success_matches_a_random_choice_and_traffic_is_steady() {
+    let number = |name| std::env::var(name).ok()?.parse::<u64>().ok();
+    let only = number("SEED");
+    let seeds = only.map_or(0..number("SEEDS").unwrap_or(10), |seed| seed..seed + 1);
+    let mut results = Vec::new();
+    let mut failed = Vec::new();
+    for seed in seeds {
+        let scenario = Scenario::generate(seed);
+        let balanced = simulate(&scenario, Policy::Balanced);
+        let summary = Summary::new(&scenario, &balanced);
+        if only.is_some() {
+            println!("{balanced}");
+        }
+        if only.is_some() || !summary.is_acceptable(&scenario) {
+            println!("{scenario}: {summary:.1?}");
+        }
+        if !summary.is_acceptable(&scenario) {
+            failed.push(seed);
+        }
+        results.push((scenario.situation, summary));
+    }
+    print_table(&results);
+    assert!(failed.is_empty(), "seeds {failed:?}");
+}

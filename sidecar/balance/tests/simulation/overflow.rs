@@ -1,0 +1,89 @@
+//! Where calls may overflow to, and what a report can and cannot cause.
+
+use crate::world::{REMOTE, Random, ZONE, ms};
+use causeway_balance::{
+    Balancer, BalancerSettings, CallOutcome, EndpointCandidate, LoadEstimator, LoadReport,
+    LocalityTier, OverflowCause,
+};
+use std::time::Instant;
+
+const NEAR: EndpointCandidate<u8> = EndpointCandidate {
+    key: 0,
+    tier: ZONE,
+    weight: 100,
+    healthy: true,
+    reachable: true,
+    connected: true,
+    tried: false,
+    takes_overflow: true,
+};
+const FAR: EndpointCandidate<u8> = EndpointCandidate { key: 1, tier: REMOTE, ..NEAR };
+
+/// The causes with which some of 100 calls go to `far`, given the responses of the near endpoint.
+fn moved(
+    far: EndpointCandidate<u8>,
+    mut respond: impl FnMut(Instant) -> (CallOutcome, Option<LoadReport>),
+) -> Vec<Option<OverflowCause>> {
+    let mut balancer = Balancer::new(BalancerSettings::default(), 1.0);
+    let mut random = Random::new(0);
+    let mut now = Instant::now();
+    let mut causes = Vec::new();
+    for _ in 0..100 {
+        let Some(choice) = balancer.choose(&[NEAR, far], now, random.draws()) else {
+            unreachable!("the near endpoint is available")
+        };
+        now += ms(10);
+        let (outcome, report) = if choice.key == NEAR.key {
+            respond(now)
+        } else {
+            causes.push(choice.overflow);
+            (CallOutcome::Succeeded, None)
+        };
+        let outcome = balancer.end_wait(&choice, outcome, ms(10), report, now);
+        balancer.ended(&choice, outcome, now);
+    }
+    causes
+}
+
+#[test]
+fn only_available_and_unrestricted_endpoints_get_overflow() {
+    let fail = |_| (CallOutcome::Failed, None);
+    let causes = moved(EndpointCandidate { connected: false, ..FAR }, fail);
+    assert_eq!(causes, [Some(OverflowCause::Failing); 97]);
+    for far in [
+        EndpointCandidate { takes_overflow: false, ..FAR },
+        EndpointCandidate { healthy: false, ..FAR },
+        EndpointCandidate { reachable: false, ..FAR },
+        EndpointCandidate { tried: true, ..FAR },
+        EndpointCandidate { tier: LocalityTier { stale: true, ..REMOTE }, ..FAR },
+    ] {
+        assert_eq!(moved(far, fail), [], "{far:?}");
+    }
+}
+
+#[test]
+fn a_quota_or_the_errors_of_another_caller_move_nothing() {
+    use CallOutcome::{Failed, Succeeded, Throttled};
+    for (own, other, moves) in
+        [(Throttled, Succeeded, false), (Succeeded, Failed, false), (Throttled, Throttled, true)]
+    {
+        let mut server = LoadEstimator::default();
+        let causes = moved(FAR, |now| {
+            let call = server.begin();
+            server.finish(call, 1, other, ms(10), now);
+            let call = server.begin();
+            (own, Some(server.finish(call, 2, own, ms(10), now)))
+        });
+        assert_eq!(!causes.is_empty(), moves, "{own:?} beside {other:?}");
+    }
+}
+
+#[test]
+fn no_report_hides_failures() {
+    for seed in 0..200 {
+        let mut random = Random::new(seed);
+        let bytes = std::array::from_fn(|_| if random.unit() < 0.7 { 0 } else { u8::MAX });
+        let causes = moved(FAR, |_| (CallOutcome::Failed, Some(LoadReport::decode(&bytes))));
+        assert!(causes.len() > 90, "seed {seed}: {}", causes.len());
+    }
+}
