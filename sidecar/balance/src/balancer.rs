@@ -27,6 +27,8 @@ const UNKNOWN_LATENCY: f64 = 0.0;
 /// that calls rarely would otherwise have forgotten it by its next call.
 const QUEUE_MEMORY_CALLS: f64 = 8.0;
 const QUEUE_MEMORY_SECONDS: (f64, f64) = (1.0, 20.0);
+/// A smaller difference between the shares of refused calls is ignored.
+const TOLERATED_REFUSALS: f64 = 0.1;
 /// The weight of one call in the averages over recent calls.
 const INTERVAL_WEIGHT: f64 = 0.1;
 const OVERFLOW_WEIGHT: f64 = 0.02;
@@ -51,6 +53,8 @@ pub struct EndpointCandidate<K> {
     /// It may get calls because other endpoints are overloaded or answer with errors. If not, it
     /// only takes them from endpoints in its tier that have the same restriction.
     pub takes_overflow: bool,
+    /// It is being evacuated, so it only takes such calls from others that are.
+    pub evacuating: bool,
 }
 
 /// The selected endpoint.
@@ -307,8 +311,13 @@ impl<K: Copy + Ord> Balancer<K> {
         random: f64,
     ) -> Option<Ejection> {
         let endpoint = self.endpoints.get_mut(&key)?;
-        // an ejection would move all calls instead of the excess
-        if fault == EndpointFault::Hung && endpoint.load.is_queue_too_long {
+        // an ejection would move all calls instead of the excess, but nothing else moves a call
+        // with affinity
+        if fault == EndpointFault::Hung
+            && endpoint.load.is_queue_too_long
+            && endpoint.outlier.is_active()
+            && !endpoint.is_only_candidate
+        {
             return None;
         }
         endpoint.outlier.failed(fault, began, now, random, &self.settings)
@@ -389,6 +398,7 @@ impl<K: Copy + Ord> Balancer<K> {
                 .entry(candidate.key)
                 .or_insert_with(|| EndpointStats::new(now, others));
             endpoint.seen = now;
+            endpoint.is_only_candidate = candidates.len() == 1;
         }
         if self.pruned_at.is_none_or(|at| now.saturating_duration_since(at) >= PRUNE_INTERVAL) {
             self.pruned_at = Some(now);
@@ -468,7 +478,11 @@ impl<K: Copy + Ord> Balancer<K> {
                 served: endpoint.served,
             })
         };
-        let winner = if cost(second)?.beats(&cost(first)?) { second } else { first };
+        let load = |at: usize| Some(&self.endpoints.get(&open.get(at)?.1.key)?.load);
+        // an endpoint that refuses calls only seems idle
+        let is_second_better = cost(second)?.beats(&cost(first)?)
+            && load(second)?.added_refusals(load(first)?, now) < TOLERATED_REFUSALS;
+        let winner = if is_second_better { second } else { first };
         let (at, chosen) = *open.get(winner)?;
         self.endpoints.get_mut(&chosen.key)?.best = best;
         Some(at)
@@ -521,7 +535,7 @@ mod tests {
                 let only = [
                     EndpointCandidate {
                         key: 1, tier, weight: 3, healthy, reachable, connected: true, tried: false,
-                        takes_overflow: true
+                        takes_overflow: true, evacuating: false
                     }
                 ];
                 long.track(&only, now);

@@ -33,6 +33,8 @@ pub(crate) struct EndpointStats {
     joined: Option<Instant>,
     /// When it was last a candidate.
     pub(crate) seen: Instant,
+    /// Whether there was no other candidate then.
+    pub(crate) is_only_candidate: bool,
 }
 
 impl EndpointStats {
@@ -48,6 +50,7 @@ impl EndpointStats {
             best: BestLatencies::default(),
             joined: others.then_some(now),
             seen: now,
+            is_only_candidate: false,
         }
     }
 

@@ -22,6 +22,8 @@ pub(crate) struct EndpointLoad {
     pub(crate) is_queue_too_long: bool,
     own: LoadEstimator,
     failures: FailureRate,
+    /// Counts from the first refusal.
+    refusals: Option<FailureRate>,
     successes_since_failure: Option<u32>,
 }
 
@@ -50,7 +52,9 @@ impl EndpointLoad {
             self.own.cancel();
             self.sends_reports = true;
             self.report = report;
-        } else if self.sends_reports || outcome == CallOutcome::Unknown {
+        } else if self.sends_reports
+            || matches!(outcome, CallOutcome::Refused | CallOutcome::Unknown)
+        {
             self.own.cancel();
             return outcome;
         } else {
@@ -58,11 +62,19 @@ impl EndpointLoad {
         }
         self.reported_at = Some(now);
         self.own_at_report = self.own.waiting();
-        let is_rejection = matches!(outcome, CallOutcome::Unavailable | CallOutcome::Throttled);
-        if is_rejection && self.report.is_explained { CallOutcome::Unknown } else { outcome }
+        match outcome {
+            _ if !self.report.is_explained => outcome,
+            CallOutcome::Throttled if self.report.limit == 0 => CallOutcome::Refused,
+            CallOutcome::Throttled | CallOutcome::Unavailable => CallOutcome::Unknown,
+            _ => outcome,
+        }
     }
 
     pub(crate) fn record_outcome(&mut self, outcome: CallOutcome, now: Instant) {
+        let is_refused = outcome == CallOutcome::Refused;
+        if is_refused || self.refusals.is_some() {
+            self.refusals.get_or_insert_default().record(is_refused, now);
+        }
         if outcome.is_error() {
             self.failures.record(true, now);
             self.successes_since_failure = Some(0);
@@ -71,6 +83,12 @@ impl EndpointLoad {
             self.successes_since_failure =
                 self.successes_since_failure.map(|count| count.saturating_add(1));
         }
+    }
+
+    /// The share of this caller's calls that the endpoint refuses, and `other` would not.
+    pub(crate) fn added_refusals(&self, other: &Self, now: Instant) -> f64 {
+        let rate = |load: &Self| load.refusals.map_or(0.0, |refusals| refusals.mean(now));
+        (rate(self) - rate(other)).max(0.0)
     }
 
     pub(crate) fn forget_failures(&mut self) {

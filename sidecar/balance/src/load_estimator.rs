@@ -27,7 +27,9 @@ pub enum CallOutcome {
     Throttled,
     /// The caller left before the response.
     Abandoned,
-    /// Nothing, as when a policy denies the call.
+    /// A policy or quota refuses this caller. That must neither repel nor attract its calls.
+    Refused,
+    /// Nothing, as when the connection was never established.
     Unknown,
 }
 
@@ -100,7 +102,10 @@ impl LoadEstimator {
                 is_explained = seconds < self.queue.latency / 2.0
                     && self.limit.explains(ahead, self.queue.ahead, now);
             }
-            CallOutcome::Failed | CallOutcome::Abandoned | CallOutcome::Unknown => {}
+            CallOutcome::Failed
+            | CallOutcome::Abandoned
+            | CallOutcome::Refused
+            | CallOutcome::Unknown => {}
         }
         if outcome.is_error() && !is_explained {
             self.failures.record(true, now);

@@ -5,7 +5,7 @@ use crate::load_balancing::{refusal_outcome, status_outcome};
 use causeway_balance::CallOutcome;
 use causeway_http::{HttpRefusal, REASON, RefusingHop, RequestHead, content_length, is_grpc};
 use causeway_model::{MaybeKnown, ReasonCode, ServiceName};
-use http::header::{HOST, REFERER, USER_AGENT};
+use http::header::{HOST, REFERER, UPGRADE, USER_AGENT};
 use http::uri::{Authority, PathAndQuery};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Version};
 use std::time::Duration;
@@ -21,6 +21,8 @@ pub(crate) struct HttpLogFields {
     /// Excludes the query, which may contain secrets.
     pub(super) path: String,
     pub(super) is_grpc: bool,
+    /// Whether it asks for a WebSocket or another connection.
+    pub(crate) is_tunnel: bool,
     /// `Referer` and `User-Agent`, if the log format has them.
     pub(super) origin: Option<Box<[Option<HeaderValue>; 2]>>,
     pub(super) status: Option<StatusCode>,
@@ -60,6 +62,7 @@ impl HttpLogFields {
     /// Reads the request's headers.
     pub(super) fn read_request(&mut self, headers: &HeaderMap, with_origin: bool) {
         self.is_grpc = is_grpc(headers);
+        self.is_tunnel = self.method == Method::CONNECT || headers.contains_key(UPGRADE);
         let origin = || Box::new([REFERER, USER_AGENT].map(|name| headers.get(name).cloned()));
         self.origin = with_origin.then(origin);
     }

@@ -22,7 +22,7 @@ pub(crate) fn status_outcome(status: Option<u16>, grpc_status: Option<u8>) -> Ca
 pub(crate) fn refusal_outcome(reason: Option<ReasonCode>) -> CallOutcome {
     match reason {
         Some(ReasonCode::DeadlineExceeded) => CallOutcome::Abandoned,
-        Some(ReasonCode::AuthUnavailable) => CallOutcome::Failed,
+        Some(ReasonCode::AuthUnavailable) => CallOutcome::Refused,
         Some(reason) if reason.is_upstream_failure() => CallOutcome::Failed,
         _ => CallOutcome::Unknown,
     }

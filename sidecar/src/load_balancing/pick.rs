@@ -7,6 +7,7 @@ use crate::quic_stream::RelayEnd;
 use causeway_balance::{BalancerChoice, CallOutcome, EndpointCandidate, EndpointFault, LoadReport};
 use causeway_model::ReasonCode;
 use causeway_telemetry::FailureReason;
+use causeway_wire::telemetry::ResponsibleParty;
 use parking_lot::Mutex;
 use std::fmt;
 use std::sync::atomic::AtomicBool;
@@ -157,6 +158,9 @@ impl EndpointPick {
             }
             Some(FailureReason::Mesh(ReasonCode::Cancelled)) => {
                 self.end_wait(CallOutcome::Abandoned, None)
+            }
+            Some(failure) if failure.party() == ResponsibleParty::Policy => {
+                self.set_outcome(CallOutcome::Refused);
             }
             Some(FailureReason::Mesh(_)) => {}
             _ if is_complete => self.balancer.record_response(self.choice.key),

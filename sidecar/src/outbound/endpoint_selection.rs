@@ -264,7 +264,8 @@ impl EndpointPicker {
             self.pool.prefer_direct(&mut found, tried);
         }
         // a connection, or a client with affinity, would stay away long after the load has passed
-        let may_leave_cluster = access.http.is_some() || route.tcp_overflow;
+        let may_leave_cluster =
+            access.http.as_ref().is_some_and(|http| !http.is_tunnel) || route.tcp_overflow;
         let offer = |(candidate, peer): &PooledCandidate<'_>| BalancerCandidate {
             key: candidate.target,
             tier: candidate.tier,
@@ -273,6 +274,7 @@ impl EndpointPicker {
             reachable: !self.balancers.is_suspect(candidate.target.cluster()),
             connected: peer.is_some() || self.in_process(candidate.target).is_some(),
             tried: tried.contains(&candidate.target),
+            evacuating: candidate.is_evacuating,
             takes_overflow: !candidate.is_evacuating
                 && rules.affinity_seconds == 0
                 && (may_leave_cluster || self.balancers.is_own(candidate.target.cluster())),

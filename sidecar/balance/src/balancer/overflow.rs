@@ -116,7 +116,9 @@ impl<'a> CostComparison<'a> {
                 }
                 let time = self.response_time(other, newest);
                 let least = if other.load.has_report() { 0.0 } else { assumed };
-                let failing = other.load.likely_failure_rate(self.now).max(least) * self.penalty;
+                let refused = other.load.added_refusals(self.preferred.load, self.now);
+                let failing =
+                    (other.load.likely_failure_rate(self.now).max(least) + refused) * self.penalty;
                 costs.push((*other, self.with_price(time + failing, other.tier)));
             }
         }

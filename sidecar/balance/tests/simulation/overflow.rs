@@ -16,6 +16,7 @@ const NEAR: EndpointCandidate<u8> = EndpointCandidate {
     connected: true,
     tried: false,
     takes_overflow: true,
+    evacuating: false,
 };
 const FAR: EndpointCandidate<u8> = EndpointCandidate { key: 1, tier: REMOTE, ..NEAR };
 
@@ -52,6 +53,7 @@ fn only_available_and_unrestricted_endpoints_get_overflow() {
     assert_eq!(causes, [Some(OverflowCause::Failing); 97]);
     for far in [
         EndpointCandidate { takes_overflow: false, ..FAR },
+        EndpointCandidate { evacuating: true, ..FAR },
         EndpointCandidate { healthy: false, ..FAR },
         EndpointCandidate { reachable: false, ..FAR },
         EndpointCandidate { tried: true, ..FAR },
@@ -85,5 +87,39 @@ fn no_report_hides_failures() {
         let bytes = std::array::from_fn(|_| if random.unit() < 0.7 { 0 } else { u8::MAX });
         let causes = moved(FAR, |_| (CallOutcome::Failed, Some(LoadReport::decode(&bytes))));
         assert!(causes.len() > 90, "seed {seed}: {}", causes.len());
+    }
+}
+
+/// How many of 1,000 calls go to `refusing`, while the near endpoint is busy and fails a tenth.
+fn refused(refusing: EndpointCandidate<u8>) -> usize {
+    let mut balancer = Balancer::new(BalancerSettings::default(), 1.0);
+    let mut random = Random::new(0);
+    let mut now = Instant::now();
+    for _ in 0..10 {
+        balancer.choose(&[NEAR], now, random.draws());
+    }
+    let mut count = 0;
+    for call in 0..1000 {
+        now += ms(50);
+        let Some(choice) = balancer.choose(&[NEAR, refusing], now, random.draws()) else {
+            unreachable!("the near endpoint is available")
+        };
+        let outcome = match call % 10 {
+            _ if choice.key == refusing.key => CallOutcome::Refused,
+            0 => CallOutcome::Failed,
+            _ => CallOutcome::Succeeded,
+        };
+        count += usize::from(outcome == CallOutcome::Refused);
+        let outcome = balancer.end_wait(&choice, outcome, ms(10), None, now);
+        balancer.ended(&choice, outcome, now);
+    }
+    count
+}
+
+#[test]
+fn an_endpoint_that_refuses_the_caller_attracts_no_calls() {
+    for (tier, most) in [(REMOTE, 10), (ZONE, 550)] {
+        let count = refused(EndpointCandidate { tier, ..FAR });
+        assert!((1..most).contains(&count), "{tier:?}: {count}");
     }
 }
