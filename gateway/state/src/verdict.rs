@@ -79,7 +79,9 @@ impl Expectation {
         if self.has_risen(sample.shed, sample.calls, self.shed_rate) {
             return Some(Regression { kind: RegressionKind::Shedding, sample });
         }
-        self.is_slow(sample).then_some(Regression { kind: RegressionKind::Latency, sample })
+        // Less load does not repair a destination at which every call times out.
+        let is_slow = self.is_slow(sample) && sample.failed < sample.calls;
+        is_slow.then_some(Regression { kind: RegressionKind::Latency, sample })
     }
 
     /// Compares the calls without the change, `unchanged`, to `regression`.
@@ -88,7 +90,8 @@ impl Expectation {
         let lost = losses(unchanged);
         let rate = regression.loss_rate();
         let normal_rate = self.failure_rate + self.shed_rate;
-        let loses_more = lost >= calls || exceeds(lost, calls, rate, self.tolerance, DEVIATIONS);
+        let loses_more = lost >= calls
+            || exceeds(lost, calls, rate.max(self.tolerance), self.tolerance, DEVIATIONS);
         let loses_too = lost as f64 >= calls as f64 * rate * IMPROVEMENT
             && exceeds(lost, calls, normal_rate.min(rate), self.tolerance, DOUBT_DEVIATIONS);
         let is_slow = regression.kind == RegressionKind::Latency && self.is_slow(unchanged);
@@ -181,6 +184,7 @@ mod tests {
             assert!(quota.overload(sample(seed, 10, 75)).is_some(), "seed {seed}");
         }
         assert!(HEALTHY.overload(taking(3400)).is_some());
+        assert_eq!(HEALTHY.overload(CallSample { failed: 100, ..taking(3400) }), None);
         assert_eq!(HEALTHY.overload(taking(280)), None, "another continent");
         let long_polls = Expectation { p90_ms: 30_000, ..HEALTHY };
         assert_eq!(long_polls.overload(taking(30_000)), None);
@@ -205,6 +209,8 @@ mod tests {
         assert_eq!(HEALTHY.compare(&slow, CallSample::default()), Alternative::Unknown);
         assert_eq!(HEALTHY.compare(&slow, taking(12)), Alternative::Better);
         assert_eq!(HEALTHY.compare(&slow, taking(3000)), Alternative::Similar);
+        let few_errors = CallSample { calls: 50, failed: 3, ..taking(12) };
+        assert_ne!(HEALTHY.compare(&slow, few_errors), Alternative::Worse);
         assert_eq!(HEALTHY.compare(&slow, taking(9000)), Alternative::Worse);
         assert_eq!(HEALTHY.compare(&slow, sample(0, 50, 0)), Alternative::Worse);
     }

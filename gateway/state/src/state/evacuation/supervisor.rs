@@ -12,6 +12,7 @@ use crate::state::assessments::Assessment;
 use crate::state::assessments::restriction::{
     LONG_WINDOW, RestrictionStage, SHORT_WINDOW, ServiceEvidence, ServiceRestriction,
 };
+use crate::verdict::MIN_EVIDENCE;
 use causeway_api::EvacuationProgress;
 use causeway_catalog::EvacuationRecord;
 use causeway_model::ServiceName;
@@ -156,8 +157,13 @@ impl<'a> EvacuationSupervisor<'a> {
                     outcomes.callers.failed_elsewhere > 0 && ignores_limits(state, *cluster)
                 })
         };
-        let (name, cause) =
-            returning.find(|(name, _)| is_over || are_too_many || has_older_callers(name))?;
+        // Older callers do not follow a hold either, so their calls would keep failing.
+        let mut held = services.iter().filter(|(_, service)| {
+            service.is_held() && service.harm.regression.sample.failed >= MIN_EVIDENCE
+        });
+        let (name, cause) = returning
+            .find(|(name, _)| is_over || are_too_many || has_older_callers(name))
+            .or_else(|| held.find(|(name, _)| has_older_callers(name)))?;
         cause.describe(name, record, &state.replica).reason
     }
 
