@@ -93,7 +93,10 @@ impl EvacuateArgs {
             max_error_increase: self.max_error_increase,
             no_rollback: self.no_rollback,
         };
-        let mut preview: EvacuationPreview = api.post(PATH, &request)?;
+        let mut preview = match self.running_to_wait_for(&api)? {
+            Some(preview) => preview,
+            None => api.post(PATH, &request)?,
+        };
         if out.format == OutputFormat::Table {
             output::print(&preview_table(&preview))?;
         }
@@ -102,6 +105,22 @@ impl EvacuateArgs {
         let evacuation = self.follow(&api, preview.evacuation.context(lagging)?)?;
         preview.evacuation = Some(evacuation.clone());
         out.show(&preview, |_| report(&evacuation))
+    }
+
+    /// The running evacuation, if `--wait-safe` has no settings. Starting it again would reset its
+    /// settings, and retry the services that were rolled back.
+    fn running_to_wait_for(&self, api: &AdminClient) -> Result<Option<EvacuationPreview>> {
+        let has_settings = self.ramp.is_some()
+            || self.duration.is_some()
+            || self.max_error_increase.is_some()
+            || self.no_rollback;
+        if self.wait_safe.is_none() || has_settings {
+            return Ok(None);
+        }
+        let request = self.with_scope(AdminRequest::get("/v1/evacuations/preview"));
+        let mut preview: EvacuationPreview = api.send(&request)?;
+        preview.evacuation = preview.current.take().filter(|info| info.ended_at.is_none());
+        Ok(preview.evacuation.is_some().then_some(preview))
     }
 
     fn with_scope(&self, request: AdminRequest) -> AdminRequest {

@@ -4,7 +4,7 @@ use super::observation::{FleetObservation, FleetWindows};
 use super::placement::ServicePlacement;
 use crate::state::GatewayState;
 use crate::state::assessments::Assessment;
-use crate::state::assessments::restriction::LONG_WINDOW;
+use crate::state::assessments::restriction::{LONG_WINDOW, RestrictionStage};
 use crate::state::telemetry::TelemetryState;
 use crate::state::telemetry::link_queries::LinkQueryError;
 use causeway_api::EvacuationProgress;
@@ -16,8 +16,6 @@ use std::collections::BTreeSet;
 
 /// Maximum number of names in an obstacle.
 const MAX_NAMES: usize = 5;
-/// Shorter statistics do not show that calls have stopped, in seconds.
-const MIN_QUIET: u32 = 10;
 
 /// The open connections, requests and UDP flows of some endpoints of this cluster.
 #[derive(Clone, Copy, Debug, Default)]
@@ -57,6 +55,10 @@ pub(super) fn measure(
         assessment.services.get(name).is_some_and(|service| service.limit < 100)
     };
     obstacles.extend(list(seen, "held or rolled back", |name, _| limited(name)));
+    obstacles.extend(list(seen, "worse where it has moved", |name, place| {
+        let stage = assessment.services.get(name).map(|service| service.stage);
+        place.is_healthy_inside && stage == Some(RestrictionStage::NoReturn)
+    }));
     obstacles.extend(list(seen, "cannot move", |name, place| !can_move(name, place, &seen.long)));
     obstacles
         .extend(list(seen, "recently called there", |name, _| calls_inside(name, &seen.long) > 0));
@@ -100,8 +102,11 @@ fn calls_inside(name: &ServiceName, observed: &FleetObservation) -> u64 {
 
 /// Whether a call that comes later would be served elsewhere.
 fn can_move(name: &ServiceName, place: &ServicePlacement, observed: &FleetObservation) -> bool {
+    if place.is_node_local || place.is_pinned {
+        return false;
+    }
     if place.other_copy == OtherCopy::Available {
-        return place.missing_ports.is_empty() && !place.is_pinned;
+        return place.missing_ports.is_empty();
     }
     observed.has_other_copy(name)
 }
@@ -121,7 +126,7 @@ fn unknowns(state: &GatewayState, open: OpenCalls, observed: &FleetObservation) 
     }
     let store = state.telemetry.store();
     let span = store.span(LONG_WINDOW, state.telemetry.now());
-    if observed.seconds < MIN_QUIET || store.lacks_reports(&span) || store.lacks_series(&span) {
+    if observed.seconds < LONG_WINDOW || store.lacks_reports(&span) || store.lacks_series(&span) {
         unknowns.push("the statistics are not complete yet".to_owned());
     }
     unknowns
