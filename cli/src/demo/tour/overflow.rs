@@ -96,6 +96,8 @@ impl Tour<'_> {
     async fn search_until(&self, rate: u32, is_expected: fn(SearchBatch) -> bool) -> Result<()> {
         let start = Instant::now();
         let mut ticks = tokio::time::interval(Duration::from_secs(1) / rate);
+        // a burst after a stall would overflow
+        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
         let mut requests = JoinSet::new();
         loop {
             let mut batch = SearchBatch::default();
