@@ -152,6 +152,12 @@ async fn data_sent_before_a_reset_arrives_after_a_half_close() {
     let (mut client, mut server) = connected(&listener, pair.listen).await;
     client.write_all(b"unread").await.unwrap();
     client.shutdown().await.unwrap();
+    let half_closed = async {
+        while !server.ready(tokio::io::Interest::READABLE).await.unwrap().is_read_closed() {
+            tokio::task::yield_now().await;
+        }
+    };
+    timeout(SOON, half_closed).await.unwrap();
     server.write_all(&vec![7; 60_000]).await.unwrap();
     close_unread(server).await;
     assert_eq!(last_words(&mut client).await.len(), 60_000);
