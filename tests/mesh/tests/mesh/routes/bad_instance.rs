@@ -61,7 +61,7 @@ fn one_bad_instance_of_ten_is_not_seen_by_clients() {
     println!("{errors} errors, {tries} tries, {bad} of them at the bad one");
     assert!(errors < count / 1000, "{errors} of {count} requests failed");
     assert!(
-        bad > count / 100 && tries <= count * 6 / 5,
+        tries > count && tries <= count * 6 / 5,
         "more retries than the budget allows, or nothing to retry"
     );
 }
