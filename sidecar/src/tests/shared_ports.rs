@@ -29,7 +29,8 @@ async fn requests_pass_the_policies_of_every_service_on_the_port() {
 
 #[tokio::test]
 async fn unknown_policies_stop_new_connections_and_denials_also_open_ones() {
-    let check = async |(addr, pod): (SocketAddr, Pod)| {
+    // an async closure here crashes incremental builds of rustc 1.95
+    async fn check((addr, pod): (SocketAddr, Pod)) {
         pod.policies(Some(&[]));
         let mut tcp = open(addr, "a", "!a").await;
         pod.policies(None);
@@ -38,7 +39,7 @@ async fn unknown_policies_stop_new_connections_and_denials_also_open_ones() {
         pod.rules(&json!([]));
         assert_reset(tcp).await;
         assert!(ask(addr, b"a").await.is_err());
-    };
+    }
     let ways = enforced_ways(greeter().await).await;
     futures_util::future::join_all(ways.into_iter().map(check)).await;
 }
