@@ -1,6 +1,6 @@
 //! Servers and clients of HTTP, TCP and UDP that keep their own records of each call.
 
-use causeway_test_mesh::{Cluster, Mesh, SOON, Service, Sidecar, get, wait_until};
+use causeway_test_mesh::{Cluster, Mesh, SOON, Service, Sidecar, SidecarBuilder, get, wait_until};
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
 use std::sync::atomic::Ordering::Relaxed;
@@ -13,10 +13,15 @@ use std::time::Duration;
 const PACE: Duration = Duration::from_millis(10);
 /// So many calls in a row include every protocol several times.
 const STREAK: usize = 60;
-/// A UDP flow counts as open for this long.
-const UDP_IDLE: &str = "10s";
 
 static NEXT_CALL: AtomicU32 = AtomicU32::new(1);
+
+/// Ends idle UDP flows sooner, in the releases that can.
+fn with_short_flows(mesh: &Mesh, sidecar: SidecarBuilder) -> SidecarBuilder {
+    let flag = "--limits.udp-idle-timeout";
+    let is_supported = mesh.run(&["sidecar", flag, "10s", "--help"]).code == Some(0);
+    if is_supported { sidecar.flag(flag, "10s") } else { sidecar }
+}
 
 #[derive(Default)]
 struct InstanceLog {
@@ -85,8 +90,8 @@ impl RecordingServer {
             .serve(&format!("{service}:7000/opaque"), tcp.addr())
             .serve(&format!("{service}:5300/udp"), udp.local_addr().unwrap())
             .flag("--region", status["region"].as_str().unwrap())
-            .flag("--zone", zone)
-            .flag("--limits.udp-idle-timeout", UDP_IDLE);
+            .flag("--zone", zone);
+        let sidecar = with_short_flows(mesh, sidecar);
         thread::spawn(move || {
             let mut call = [0; 64];
             while let Ok((len, from)) = udp.recv_from(&mut call) {
@@ -136,7 +141,7 @@ impl RecordingClient {
     pub(crate) fn start(mesh: &Mesh, cluster: &Cluster, service: &str) -> Self {
         let ports = ["80", "7000", "5300/udp"].map(|port| format!("{service}:{port}"));
         let builder = mesh.sidecar(cluster, &format!("client{}", NEXT_CALL.fetch_add(1, Relaxed)));
-        let builder = builder.flag("--limits.udp-idle-timeout", UDP_IDLE);
+        let builder = with_short_flows(mesh, builder);
         let sidecar = ports.iter().fold(builder, |builder, port| builder.listen(port)).start();
         let [http, tcp, udp] = ports.map(|port| sidecar.addr(&port));
         let calls = Arc::new(Mutex::new(Vec::new()));
