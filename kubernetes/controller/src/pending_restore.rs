@@ -51,7 +51,7 @@ pub(crate) async fn release_gateway(client: Client, install: InstallScope, wait_
         if let Some(cause) = failure
             && failures.should_log(&cause)
         {
-            tracing::warn!("cannot let the restored gateway start, retrying: {cause}");
+            tracing::warn!("cannot finish the registry restore, retrying: {cause}");
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

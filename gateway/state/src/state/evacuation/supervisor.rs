@@ -192,7 +192,7 @@ impl<'a> EvacuationSupervisor<'a> {
             }
         }
         for service in earlier.keys() {
-            tracing::info!(%service, "evacuation of {scope}: the service follows the ramp again");
+            tracing::info!(%service, "evacuation of {scope}: the service is no longer held back");
         }
         self.assessment.services.extend(services);
     }
