@@ -145,7 +145,7 @@ impl EvacuateArgs {
         with_progress(ramping.as_str(), || {
             while latest.state == ramping && changed_at.elapsed() < patience {
                 let Some(new) = poll(api, &latest) else { continue };
-                if new.percent != latest.percent {
+                if new.percent != latest.percent || new.services != latest.services {
                     changed_at = Instant::now();
                 }
                 latest = new;

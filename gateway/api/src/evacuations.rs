@@ -92,6 +92,7 @@ pub struct RestrictedService {
     pub service: String,
     /// `returning` while its calls try the evacuated place, then `rolled-back`, or `held` at what
     /// the destinations can carry. `degraded` if they keep moving, for lack of a better place.
+    /// `retrying` while they move again after the evacuation was repeated.
     pub state: MaybeKnown<RestrictionState>,
     /// The percentage of its new calls that go elsewhere.
     pub percent: u8,

@@ -137,6 +137,7 @@ text_enum! {
     /// What an evacuation does about a service whose moved calls have become worse.
     pub enum RestrictionState {
         Returning = "returning",
+        Retrying = "retrying",
         Held = "held",
         RolledBack = "rolled-back",
         Degraded = "degraded",

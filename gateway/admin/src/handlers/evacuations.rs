@@ -88,8 +88,10 @@ fn to_api(state: &GatewayState, record: &EvacuationRecord) -> EvacuationInfo {
     let (ended_at, cause) = record.undone.clone().unzip();
     let services = state.assessments.restricted_services(record);
     let is_partial = services.iter().any(|service| service.percent < 100);
+    let is_retrying = services.iter().any(|service| service.state == RestrictionState::Retrying);
     let (phase, reason) = match (cause, record.percent) {
         (None, ..100) => (EvacuationState::Evacuating, None),
+        (None, _) if is_retrying => (EvacuationState::Evacuating, None),
         (None, _) if is_partial => (EvacuationState::Partial, None),
         (None, _) => (EvacuationState::Evacuated, None),
         (Some(_), 1..) => (EvacuationState::Restoring, None),

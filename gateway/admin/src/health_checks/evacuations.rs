@@ -23,6 +23,9 @@ fn explain(scope: &EvacuationScope, restricted: &RestrictedService) -> Diagnosed
             "keep it running in {scope}, and add capacity elsewhere; the ramp then continues"
         ),
         Some(RestrictionState::Degraded) => format!("repair it or add capacity outside {scope}"),
+        Some(RestrictionState::Retrying) => {
+            format!("keep it running in {scope} until it has moved")
+        }
         _ => format!(
             "keep it running in {scope}, repair it elsewhere, then repeat `causeway evacuate`"
         ),

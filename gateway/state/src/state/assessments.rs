@@ -64,19 +64,27 @@ impl Assessment {
     pub(crate) fn restrictions(
         &self,
         record: &EvacuationRecord,
-    ) -> impl Iterator<Item = (&ServiceName, &ServiceRestriction)> {
-        self.services.iter().filter(move |(_, restriction)| self.applies(restriction, record))
+    ) -> impl Iterator<Item = (&ServiceName, ServiceRestriction)> {
+        self.services.keys().filter_map(move |name| Some((name, self.restriction(name, record)?)))
     }
 
-    fn applies(&self, restriction: &ServiceRestriction, record: &EvacuationRecord) -> bool {
-        self.generation >= record.generation
+    fn restriction(
+        &self,
+        service: &ServiceName,
+        record: &EvacuationRecord,
+    ) -> Option<ServiceRestriction> {
+        let restriction = *self.services.get(service)?;
+        let still_applies = self.generation >= record.generation
             || record.undone.is_some()
-            || (restriction.is_held() && record.settings.max_error_increase.is_some())
+            || (restriction.is_held() && record.settings.max_error_increase.is_some());
+        if still_applies {
+            return Some(restriction);
+        }
+        restriction.retry(record.settings.ramp_seconds)
     }
 
     fn limit(&self, service: &ServiceName, record: &EvacuationRecord) -> Option<u8> {
-        let restriction = self.services.get(service)?;
-        self.applies(restriction, record).then_some(restriction.limit)
+        self.restriction(service, record).map(|restriction| restriction.limit)
     }
 
     /// The services whose stage or limit is not the same in `other`.

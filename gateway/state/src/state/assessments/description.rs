@@ -18,6 +18,7 @@ impl ServiceRestriction {
         let state = match self.stage {
             RestrictionStage::Trial => RestrictionState::Returning,
             RestrictionStage::RolledBack => RestrictionState::RolledBack,
+            RestrictionStage::Retrying => RestrictionState::Retrying,
             RestrictionStage::Held | RestrictionStage::Probing => RestrictionState::Held,
             RestrictionStage::NoBetter(_) | RestrictionStage::NoReturn => {
                 RestrictionState::Degraded
@@ -25,6 +26,9 @@ impl ServiceRestriction {
         };
         let seen_in = replica.cluster_name(self.harm.seen_in);
         let mut reason = format!("{}, as seen in {seen_in}", self.describe_harm(name));
+        if self.stage == RestrictionStage::Retrying {
+            reason += ", before the evacuation was repeated";
+        }
         if let Some(obstacle) = self.obstacle_to_return(record) {
             reason = format!("{reason}; {obstacle}");
         }

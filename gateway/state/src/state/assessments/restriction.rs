@@ -55,6 +55,8 @@ pub(crate) struct ServiceEvidence {
     pub(crate) now: u64,
     /// The progress of the ramp.
     pub(crate) percent: u8,
+    /// The duration of a whole ramp.
+    pub(crate) ramp_seconds: u32,
     /// Whether rollbacks are allowed, and the evacuated place has a healthy endpoint.
     pub(crate) can_return: bool,
     pub(crate) expected: Expectation,
@@ -88,6 +90,8 @@ pub(crate) enum RestrictionStage {
     Trial,
     /// All calls have returned.
     RolledBack,
+    /// The evacuation was repeated, and the limit rises at the pace of its ramp.
+    Retrying,
     /// Only as many calls move as the destinations can carry.
     Held,
     /// The limit has just risen.
@@ -120,6 +124,7 @@ impl ServiceRestriction {
         let Some(before) = before else { return Self::begin(seen) };
         match before.stage {
             RestrictionStage::NoBetter(_) | RestrictionStage::NoReturn => before.reconsider(seen),
+            RestrictionStage::Retrying => before.continue_retry(seen),
             _ if !seen.can_return => Some(before.enter(RestrictionStage::NoReturn, 100, seen)),
             RestrictionStage::Trial => Some(before.with_worst_harm(seen).try_return(seen)),
             stage => match seen.alternative(&before.harm) {
@@ -130,6 +135,12 @@ impl ServiceRestriction {
                 _ => before.with_worst_harm(seen).adjust_limit(seen),
             },
         }
+    }
+
+    /// The state after the evacuation is repeated with a ramp of `ramp_seconds`.
+    pub(crate) fn retry(self, ramp_seconds: u32) -> Option<Self> {
+        let needs_ramp = ramp_seconds > 0 && self.limit < 100;
+        needs_ramp.then_some(Self { stage: RestrictionStage::Retrying, setbacks: 0, ..self })
     }
 
     /// Whether only as many calls move as the destinations can carry.
@@ -174,6 +185,24 @@ impl ServiceRestriction {
             self.setbacks = self.setbacks.saturating_add(1);
         }
         Some(self.try_return(seen))
+    }
+
+    /// Raises the limit until it reaches the ramp, or the moved calls become worse again.
+    fn continue_retry(self, seen: &ServiceEvidence) -> Option<Self> {
+        if seen.can_return && seen.lasting_harm().is_some() {
+            let percent = self.limit.min(seen.percent);
+            return Self::begin(&ServiceEvidence { percent, ..*seen });
+        }
+        let elapsed = seen.now.saturating_sub(self.changed_at);
+        let rise = elapsed.saturating_mul(100) / u64::from(seen.ramp_seconds.max(1));
+        if rise < u64::from(STEP) {
+            return Some(self);
+        }
+        let limit = self.limit.saturating_add(u8::try_from(rise).unwrap_or(100));
+        if limit >= seen.percent {
+            return Self::begin(seen);
+        }
+        Some(self.enter(RestrictionStage::Retrying, limit, seen))
     }
 
     /// Starts or continues a trial.

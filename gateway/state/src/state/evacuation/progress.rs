@@ -48,11 +48,16 @@ pub(super) fn measure(
 ) -> EvacuationProgress {
     let cluster = &record.settings.scope.cluster;
     let mut obstacles = Vec::new();
-    if record.percent < 100 {
+    let is_retrying =
+        assessment.services.values().any(|service| service.stage == RestrictionStage::Retrying);
+    if record.percent < 100 || is_retrying {
         obstacles.push("the ramp has not ended".to_owned());
     }
     let limited = |name: &ServiceName| {
-        assessment.services.get(name).is_some_and(|service| service.limit < 100)
+        let service = assessment.services.get(name);
+        service.is_some_and(|service| {
+            service.limit < 100 && service.stage != RestrictionStage::Retrying
+        })
     };
     obstacles.extend(list(seen, "held or rolled back", |name, _| limited(name)));
     obstacles.extend(list(seen, "worse where it has moved", |name, place| {

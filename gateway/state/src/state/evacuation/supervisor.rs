@@ -37,8 +37,7 @@ impl<'a> EvacuationSupervisor<'a> {
         let mut services = BTreeMap::new();
         let baselines = match state.assessments.get(record) {
             Some(earlier) => {
-                for (name, restriction) in earlier.restrictions(record) {
-                    let mut restriction = *restriction;
+                for (name, mut restriction) in earlier.restrictions(record) {
                     // The former leader had another clock, and other statistics.
                     restriction.changed_at = state.telemetry.now();
                     services.insert(name.clone(), restriction);
@@ -118,6 +117,7 @@ impl<'a> EvacuationSupervisor<'a> {
             let evidence = ServiceEvidence {
                 now,
                 percent: record.percent,
+                ramp_seconds: settings.ramp_seconds,
                 can_return: settings.max_error_increase.is_some() && place.is_healthy_inside,
                 expected: detector.expectation(name),
                 short: detector.examine(name, moved, &seen.short),

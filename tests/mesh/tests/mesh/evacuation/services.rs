@@ -43,7 +43,12 @@ fn one_service_returns_alone_also_after_a_change_of_leader() {
     wait_restricted(&mesh, context, "rolled-back");
     client.wait_served_by(&near);
 
-    run(&mesh, context, "evacuate --zone AD-1 --ramp 0s --wait").ok();
+    // The other services have moved, but this one starts its ramp again.
+    let repeated = query(&mesh, context, "evacuate --zone AD-1 --ramp 2h");
+    assert_eq!(wait_restricted(&mesh, context, "retrying")["percent"], 0, "{repeated}");
+    assert_eq!(query(&mesh, context, "evacuations")[0]["state"], "evacuating");
+    assert_eq!(far.received(&client.next(20)), 0);
+    run(&mesh, context, "evacuate --zone AD-1 --ramp 1s --wait").ok();
     client.wait_served_by(&far);
     other.assert_all_served(&[&broken, &working]);
 }
@@ -91,7 +96,7 @@ fn shed_calls_hold_the_callers_of_a_linked_cluster_also_after_a_restart() {
     iad.gateways[0].wait_ready();
     mesh.wait_offer("iad", PAY, "iad", 2);
     run(&mesh, "iad", "evacuate --zone AD-1 --wait -o json").refused(&["held", "were shed"]);
-    run(&mesh, "iad", "evacuate --zone AD-1 --no-rollback --wait").ok();
+    run(&mesh, "iad", "evacuate --zone AD-1 --ramp 2s --no-rollback --wait").ok();
     client.wait_served_by(&target);
 }
 

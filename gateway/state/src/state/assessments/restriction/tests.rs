@@ -4,6 +4,7 @@ use super::*;
 use causeway_model::splitmix64;
 
 const SEEDS: u64 = 100;
+const RAMP_SECONDS: u32 = 100;
 const EXPECTED: Expectation =
     Expectation { failure_rate: 0.0, shed_rate: 0.0, p90_ms: 12, tolerance: 0.05 };
 
@@ -86,6 +87,7 @@ impl SimulatedService {
             let seen = ServiceEvidence {
                 now: 2 * self.inside.len() as u64,
                 percent: 100,
+                ramp_seconds: RAMP_SECONDS,
                 can_return: self.can_return,
                 expected: EXPECTED,
                 short: self.window(SHORT_WINDOW),
@@ -94,6 +96,12 @@ impl SimulatedService {
             self.restriction = ServiceRestriction::next(self.restriction, &seen);
         }
         total / (seconds / 2)
+    }
+
+    fn retry(&mut self) {
+        let mut retried = self.restriction.unwrap().retry(RAMP_SECONDS).unwrap();
+        retried.changed_at = 2 * self.inside.len() as u64;
+        self.restriction = Some(retried);
     }
 
     fn stage(&self) -> RestrictionStage {
@@ -180,4 +188,23 @@ fn calls_that_cannot_return_keep_moving() {
     service.can_return = false;
     service.run(2, Healthy, Healthy);
     assert_eq!(service.run(2, Healthy, Healthy), 100);
+}
+
+#[test]
+fn a_retry_follows_the_ramp_and_ends_early_if_calls_still_fail() {
+    for seed in 0..SEEDS {
+        let mut service = SimulatedService::new(seed);
+        service.run(60, Healthy, Fails(100));
+        assert_eq!(service.restriction.unwrap().retry(0), None);
+
+        service.retry();
+        let moved = service.run(60, Healthy, Fails(100));
+        assert!(moved <= 3, "{moved}");
+        assert_eq!(service.stage(), RestrictionStage::RolledBack);
+
+        service.retry();
+        assert_eq!(service.run(50, Healthy, Healthy), 20);
+        assert_eq!(service.run(50, Healthy, Healthy), 70);
+        assert_eq!(service.restriction, None);
+    }
 }
