@@ -156,6 +156,7 @@ pub(super) async fn start(
     propose_change(&state.replica, &actor, evacuate).await?;
     preview.evacuation =
         state.replica.catalog().evacuation(&scope).map(|evacuation| to_api(&state, evacuation));
+    preview::add_restrictions(&mut preview.services, preview.evacuation.as_ref());
     Ok(Json(preview))
 }
 

@@ -4,7 +4,7 @@ use super::MAX_NAMES;
 use causeway_api::text::{join_limited, pluralize};
 use causeway_api::{
     ApiWarning, EvacuatedService, EvacuationEffect, EvacuationInfo, EvacuationPreview,
-    RestrictedService,
+    RestrictedService, RestrictionState,
 };
 use causeway_gateway_state::GatewayState;
 use causeway_gateway_state::evacuation::{
@@ -37,17 +37,9 @@ pub(super) async fn build(
             let open = OpenCalls::of(&state.telemetry, &place.instances);
             service.open_connections = (open.unknown == 0).then_some(open.count);
         }
-        let mut restricted = current.iter().flat_map(|current| &current.services);
-        if let Some(restricted) = restricted.find(|other| other.service == service.service) {
-            add_restriction(&mut service, restricted);
-        }
         services.push(service);
     }
-    services.sort_by(|a, b| {
-        let moves =
-            (a.effect == EvacuationEffect::Moves).cmp(&(b.effect == EvacuationEffect::Moves));
-        moves.then(b.calls_per_second.total_cmp(&a.calls_per_second))
-    });
+    add_restrictions(&mut services, current.as_ref());
     EvacuationPreview {
         cluster: scope.cluster.to_string(),
         zone: scope.zone.clone(),
@@ -58,11 +50,30 @@ pub(super) async fn build(
     }
 }
 
+/// Marks the services that `evacuation` keeps back, and puts those that stay first.
+pub(super) fn add_restrictions(
+    services: &mut [EvacuatedService],
+    evacuation: Option<&EvacuationInfo>,
+) {
+    for restricted in evacuation.iter().flat_map(|evacuation| &evacuation.services) {
+        if let Some(service) = services.iter_mut().find(|row| row.service == restricted.service) {
+            add_restriction(service, restricted);
+        }
+    }
+    services.sort_by(|a, b| {
+        let moves =
+            (a.effect == EvacuationEffect::Moves).cmp(&(b.effect == EvacuationEffect::Moves));
+        moves.then(b.calls_per_second.total_cmp(&a.calls_per_second))
+    });
+}
+
 fn add_restriction(service: &mut EvacuatedService, restricted: &RestrictedService) {
     let RestrictedService { state, percent, reason, .. } = restricted;
-    if *percent == 0 {
+    let follows_ramp = *state == RestrictionState::Degraded || *state == RestrictionState::Retrying;
+    let final_percent = if follows_ramp { 100 } else { *percent };
+    if final_percent == 0 {
         service.effect = EvacuationEffect::Stays.into();
-    } else if *percent < 100 && service.effect == EvacuationEffect::Moves {
+    } else if final_percent < 100 && service.effect == EvacuationEffect::Moves {
         service.effect = EvacuationEffect::Partly.into();
     }
     let reason = reason.as_deref().unwrap_or_default();

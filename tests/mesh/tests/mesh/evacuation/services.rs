@@ -47,6 +47,7 @@ fn one_service_returns_alone_also_after_a_change_of_leader() {
     let repeated = query(&mesh, context, "evacuate --zone AD-1 --ramp 2h");
     assert_eq!(wait_restricted(&mesh, context, "retrying")["percent"], 0, "{repeated}");
     assert_eq!(query(&mesh, context, "evacuations")[0]["state"], "evacuating");
+    assert_eq!(preview(&mesh, context, "--zone AD-1", PAY)["effect"], "moves");
     assert_eq!(far.received(&client.next(20)), 0);
     run(&mesh, context, "evacuate --zone AD-1 --ramp 1s --wait").ok();
     client.wait_served_by(&far);
@@ -96,6 +97,8 @@ fn shed_calls_hold_the_callers_of_a_linked_cluster_also_after_a_restart() {
     iad.gateways[0].wait_ready();
     mesh.wait_offer("iad", PAY, "iad", 2);
     run(&mesh, "iad", "evacuate --zone AD-1 --wait -o json").refused(&["held", "were shed"]);
+    let repeated = query(&mesh, "iad", "evacuate --zone AD-1");
+    assert!(repeated["services"][0]["notes"].to_string().contains("held"), "{repeated}");
     run(&mesh, "iad", "evacuate --zone AD-1 --ramp 2s --no-rollback --wait").ok();
     client.wait_served_by(&target);
 }
