@@ -105,15 +105,18 @@ fn calls_inside(name: &ServiceName, observed: &FleetObservation) -> u64 {
     observed.load.get(name).map_or(0, |load| load.calls_inside)
 }
 
-/// Whether a call that comes later would be served elsewhere.
+/// Whether a later call would be served elsewhere, from this cluster and from each one that calls.
 fn can_move(name: &ServiceName, place: &ServicePlacement, observed: &FleetObservation) -> bool {
     if place.is_node_local || place.is_pinned {
         return false;
     }
-    if place.other_copy == OtherCopy::Available {
-        return place.missing_ports.is_empty();
+    if place.other_copy != OtherCopy::Available || !place.missing_ports.is_empty() {
+        return false;
     }
-    observed.has_other_copy(name)
+    let mut clusters = observed.services.get(name).into_iter().flatten();
+    clusters.all(|(_, seen)| {
+        seen.callers.calls == 0 || (seen.other_copy == OtherCopy::Available && !seen.is_pinned)
+    })
 }
 
 /// What may hide calls.
@@ -135,4 +138,31 @@ fn unknowns(state: &GatewayState, open: OpenCalls, observed: &FleetObservation) 
         unknowns.push("the statistics are not complete yet".to_owned());
     }
     unknowns
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use causeway_model::ClusterId;
+    use causeway_wire::evacuation::{CallOutcomes, ServiceOutcomes};
+
+    #[test]
+    fn a_service_can_move_only_if_all_its_callers_can() {
+        use OtherCopy::{Available, Missing, NotMerged};
+        let name: ServiceName = "pay.shop".parse().unwrap();
+        let moves = |own_copy, remote: ServiceOutcomes| {
+            let mut place = ServicePlacement::default();
+            place.other_copy = own_copy;
+            let services = [(name.clone(), [(ClusterId::new(2).unwrap(), remote)].into())].into();
+            can_move(&name, &place, &FleetObservation { services, ..FleetObservation::default() })
+        };
+        let callers = CallOutcomes { calls: 10, ..CallOutcomes::default() };
+        let remote = ServiceOutcomes { callers, other_copy: Available, ..Default::default() };
+        assert!(moves(Available, remote));
+        assert!(moves(Available, ServiceOutcomes::default()), "it has no remote callers");
+        assert!(!moves(Missing, remote));
+        assert!(!moves(NotMerged, remote));
+        assert!(!moves(Available, ServiceOutcomes { other_copy: Missing, ..remote }));
+        assert!(!moves(Available, ServiceOutcomes { is_pinned: true, ..remote }));
+    }
 }
