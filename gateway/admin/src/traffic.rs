@@ -60,6 +60,14 @@ pub(crate) fn group_gap(telemetry: &TelemetryState, seconds: u32) -> Option<Stri
     store.lacks_groups(&store.span(seconds, telemetry.now())).then(|| text.to_owned())
 }
 
+/// The same for the bytes between zones.
+pub(crate) fn transfer_gap(telemetry: &TelemetryState, seconds: u32) -> Option<String> {
+    let store = telemetry.store();
+    let text = "some bytes between zones are not counted, because the gateway keeps no more \
+        pairs of namespaces and zones";
+    store.lacks_transfers(&store.span(seconds, telemetry.now())).then(|| text.to_owned())
+}
+
 /// The edges that `select` accepts, without the services of their callers.
 pub(crate) fn edges_where(
     names: &ClusterDirectory,

@@ -186,10 +186,12 @@ pub struct TrafficStore {
     group_retention: SeriesRetention,
     limits: SeriesLimits,
     dropped_rows: u64,
-    /// When the latest row of an edge, endpoint or transfer found no room.
+    /// When the latest row of an edge or endpoint found no room.
     dropped_at: Option<u64>,
     /// The same for routes and paths.
     group_dropped_at: Option<u64>,
+    /// The same for transfers.
+    transfer_dropped_at: Option<u64>,
     /// When reports were last dropped on their way here.
     missed_at: Option<u64>,
 }
@@ -213,6 +215,7 @@ impl TrafficStore {
             dropped_rows: 0,
             dropped_at: None,
             group_dropped_at: None,
+            transfer_dropped_at: None,
             missed_at: None,
         }
     }
@@ -283,7 +286,7 @@ impl TrafficStore {
                 Some(transfer) => transfer.add(now, &counts),
                 None => {
                     self.dropped_rows += 1;
-                    self.dropped_at = Some(now);
+                    self.transfer_dropped_at = Some(now);
                 }
             }
         }
@@ -493,6 +496,11 @@ impl TrafficStore {
     /// The same for routes and paths.
     pub fn lacks_groups(&self, span: &Span) -> bool {
         self.group_dropped_at >= Some(span.times.start)
+    }
+
+    /// The same for the bytes between zones.
+    pub fn lacks_transfers(&self, span: &Span) -> bool {
+        self.transfer_dropped_at >= Some(span.times.start)
     }
 
     /// The number of rows that found no room.

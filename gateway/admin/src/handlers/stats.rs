@@ -219,6 +219,7 @@ fn select_locality(state: &GatewayState, selection: &StatsSelection) -> Locality
         transfers: bytes.into_rows(),
         gaps: traffic::series_gaps(&state.telemetry, selection.window),
     };
+    response.gaps.extend(traffic::transfer_gap(&state.telemetry, selection.window));
     if response.spills.len().max(response.transfers.len()) > MAX_LOCALITY_ROWS {
         response.spills.truncate(MAX_LOCALITY_ROWS);
         response.transfers.truncate(MAX_LOCALITY_ROWS);

@@ -230,4 +230,11 @@ fn transfers_are_kept_by_caller_and_server_for_an_hour() {
     assert_eq!(sums.collect::<Vec<_>>(), ["bank east/2 20", "shop east/1 2"]);
     store.expire(4000);
     assert!(store.transfers.is_empty() && store.transfers_by_owner.is_empty());
+
+    // A transfer that finds no room does not make the counts of calls incomplete.
+    store.limits.per_identity = 1;
+    store.add_details(4000, reporter, &details);
+    let span = store.span(60, 4010);
+    assert!(store.lacks_transfers(&span));
+    assert!(!store.lacks_series(&span));
 }
