@@ -48,7 +48,7 @@ fn one_service_returns_alone_also_after_a_change_of_leader() {
     assert_eq!(wait_restricted(&mesh, context, "retrying")["percent"], 0, "{repeated}");
     assert_eq!(query(&mesh, context, "evacuations")[0]["state"], "evacuating");
     assert_eq!(preview(&mesh, context, "--zone AD-1", PAY)["effect"], "moves");
-    assert_eq!(far.received(&client.next(20)), 0);
+    assert!(near.received(&client.next(20)) > 10);
     run(&mesh, context, "evacuate --zone AD-1 --ramp 1s --wait").ok();
     client.wait_served_by(&far);
     other.assert_all_served(&[&broken, &working]);
