@@ -32,11 +32,11 @@ export interface EvacuationInfo {
   max_error_increase: number | null;
   ended_at: number | null;
   reason: string | null;
-  services?: RestrictedService[];
+  services?: ImpededService[];
   progress?: EvacuationProgress;
 }
 
-export interface RestrictedService {
+export interface ImpededService {
   service: string;
   state: string;
   percent: number;

@@ -6,7 +6,7 @@ import type {
   EvacuationInfo,
   EvacuationPreview,
   EvacuationProgress,
-  RestrictedService,
+  ImpededService,
 } from "../api/fleet";
 import { SLOW, useApi, useNow } from "../api/polling";
 import { count, dateTime, duration, NONE, plural, rate } from "../format";
@@ -31,7 +31,7 @@ const COLUMNS: Column<EvacuatedService>[] = [
   numberColumn("Rate", (row) => row.calls_per_second, rate),
 ];
 
-const RESTRICTED_COLUMNS: Column<RestrictedService>[] = [
+const RESTRICTED_COLUMNS: Column<ImpededService>[] = [
   {
     title: "Impeded service",
     cell: (row) => <ServiceLink service={row.service} />,

@@ -1,7 +1,7 @@
 //! Types for moving traffic away from a zone or cluster.
 
 use crate::error::ApiWarning;
-use crate::states::{EvacuationEffect, EvacuationState, RestrictionState};
+use crate::states::{EvacuationEffect, EvacuationState, ImpededState};
 use causeway_model::MaybeKnown;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -65,7 +65,7 @@ pub struct EvacuationInfo {
     pub percent: u8,
     /// The services whose moved calls have become worse.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub services: Vec<RestrictedService>,
+    pub services: Vec<ImpededService>,
     /// Who started it. This and the following fields are only set in its origin.
     pub by: Option<String>,
     /// When it started, in Unix seconds.
@@ -87,13 +87,13 @@ pub struct EvacuationInfo {
 
 /// A service whose moved calls have become worse.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct RestrictedService {
+pub struct ImpededService {
     /// The service.
     pub service: String,
     /// `returning` while its calls try the evacuated place, then `rolled-back`, or `held` at what
     /// the destinations can carry. `degraded` if they keep moving, for lack of a better place.
     /// `retrying` while they move again after the evacuation was repeated.
-    pub state: MaybeKnown<RestrictionState>,
+    pub state: MaybeKnown<ImpededState>,
     /// The percentage of its new calls that go elsewhere.
     pub percent: u8,
     /// When its calls became worse, in Unix seconds. Only set in the evacuation's origin.

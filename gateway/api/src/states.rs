@@ -135,7 +135,7 @@ text_enum! {
 
 text_enum! {
     /// What an evacuation does about a service whose moved calls have become worse.
-    pub enum RestrictionState {
+    pub enum ImpededState {
         Returning = "returning",
         Retrying = "retrying",
         Held = "held",

@@ -11,7 +11,7 @@ use axum::http::StatusCode;
 use causeway_api::text::join_limited;
 use causeway_api::{
     EvacuateRequest, EvacuationInfo, EvacuationPreview, EvacuationQuery, EvacuationState,
-    RestrictedService, RestrictionState, UndoEvacuationQuery,
+    ImpededService, ImpededState, UndoEvacuationQuery,
 };
 use causeway_catalog::{Evacuate, EvacuationRecord, UndoCause, UndoEvacuation};
 use causeway_gateway_state::evacuation::{
@@ -62,12 +62,12 @@ fn linked_to_api(peer: &LinkedCluster, share: &EvacuatedShare) -> EvacuationInfo
     let name = &peer.imports.peer().name;
     let mut services = Vec::new();
     for (service, limit) in peer.limits_of(share) {
-        let state = if *limit == 0 { RestrictionState::RolledBack } else { RestrictionState::Held };
-        services.push(RestrictedService {
+        let state = if *limit == 0 { ImpededState::RolledBack } else { ImpededState::Held };
+        services.push(ImpededService {
             service: service.to_string(),
             state: state.into(),
             percent: share.percent.min(*limit),
-            ..RestrictedService::default()
+            ..ImpededService::default()
         });
     }
     let is_complete = share.percent == 100 && services.is_empty();
@@ -86,9 +86,9 @@ fn linked_to_api(peer: &LinkedCluster, share: &EvacuatedShare) -> EvacuationInfo
 fn to_api(state: &GatewayState, record: &EvacuationRecord) -> EvacuationInfo {
     let settings = &record.settings;
     let (ended_at, cause) = record.undone.clone().unzip();
-    let services = state.assessments.restricted_services(record);
+    let services = state.assessments.impeded_services(record);
     let is_partial = services.iter().any(|service| service.percent < 100);
-    let is_retrying = services.iter().any(|service| service.state == RestrictionState::Retrying);
+    let is_retrying = services.iter().any(|service| service.state == ImpededState::Retrying);
     let (phase, reason) = match (cause, record.percent) {
         (None, ..100) => (EvacuationState::Evacuating, None),
         (None, _) if is_retrying => (EvacuationState::Evacuating, None),

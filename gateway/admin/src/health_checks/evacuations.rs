@@ -3,27 +3,27 @@
 use super::Reason;
 use super::findings::{cause, location};
 use causeway_api::diagnosis::DiagnosedCause;
-use causeway_api::{LocationKind, RestrictedService, RestrictionState};
+use causeway_api::{ImpededService, ImpededState, LocationKind};
 use causeway_gateway_state::GatewayState;
 use causeway_model::EvacuationScope;
 
 pub(crate) fn causes(state: &GatewayState) -> Vec<DiagnosedCause> {
     let mut causes = Vec::new();
     for record in state.replica.catalog().evacuations() {
-        let services = state.assessments.restricted_services(record);
+        let services = state.assessments.impeded_services(record);
         causes.extend(services.iter().map(|service| explain(&record.settings.scope, service)));
     }
     causes
 }
 
-fn explain(scope: &EvacuationScope, restricted: &RestrictedService) -> DiagnosedCause {
-    let RestrictedService { service, state, percent, since, reason } = restricted;
+fn explain(scope: &EvacuationScope, impeded: &ImpededService) -> DiagnosedCause {
+    let ImpededService { service, state, percent, since, reason } = impeded;
     let remedy = match state.known() {
-        Some(RestrictionState::Held) => format!(
+        Some(ImpededState::Held) => format!(
             "keep it running in {scope}, and add capacity elsewhere; the ramp then continues"
         ),
-        Some(RestrictionState::Degraded) => format!("repair it or add capacity outside {scope}"),
-        Some(RestrictionState::Retrying) => {
+        Some(ImpededState::Degraded) => format!("repair it or add capacity outside {scope}"),
+        Some(ImpededState::Retrying) => {
             format!("keep it running in {scope} until it has moved")
         }
         _ => format!(

@@ -9,7 +9,7 @@ mod description;
 pub(crate) mod restriction;
 
 use super::{ChangeFeed, ClusterReplica};
-use causeway_api::{EvacuationProgress, RestrictedService};
+use causeway_api::{EvacuationProgress, ImpededService};
 use causeway_catalog::{Catalog, EvacuationRecord};
 use causeway_model::{ClusterName, EvacuatedShare, EvacuationScope, NodeId, Revision, ServiceName};
 use causeway_runtime::files::{read_limited, write_private};
@@ -199,7 +199,7 @@ impl EvacuationAssessments {
     }
 
     /// The services whose moved calls have become worse. Empty once the evacuation is undone.
-    pub fn restricted_services(&self, record: &EvacuationRecord) -> Vec<RestrictedService> {
+    pub fn impeded_services(&self, record: &EvacuationRecord) -> Vec<ImpededService> {
         let Some(assessment) = self.get(record) else { return Vec::new() };
         if record.undone.is_some() {
             return Vec::new();

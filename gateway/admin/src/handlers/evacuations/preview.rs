@@ -4,7 +4,7 @@ use super::MAX_NAMES;
 use causeway_api::text::{join_limited, pluralize};
 use causeway_api::{
     ApiWarning, EvacuatedService, EvacuationEffect, EvacuationInfo, EvacuationPreview,
-    RestrictedService, RestrictionState,
+    ImpededService, ImpededState,
 };
 use causeway_gateway_state::GatewayState;
 use causeway_gateway_state::evacuation::{
@@ -55,9 +55,9 @@ pub(super) fn add_restrictions(
     services: &mut [EvacuatedService],
     evacuation: Option<&EvacuationInfo>,
 ) {
-    for restricted in evacuation.iter().flat_map(|evacuation| &evacuation.services) {
-        if let Some(service) = services.iter_mut().find(|row| row.service == restricted.service) {
-            add_restriction(service, restricted);
+    for impeded in evacuation.iter().flat_map(|evacuation| &evacuation.services) {
+        if let Some(service) = services.iter_mut().find(|row| row.service == impeded.service) {
+            add_restriction(service, impeded);
         }
     }
     services.sort_by(|a, b| {
@@ -67,9 +67,9 @@ pub(super) fn add_restrictions(
     });
 }
 
-fn add_restriction(service: &mut EvacuatedService, restricted: &RestrictedService) {
-    let RestrictedService { state, percent, reason, .. } = restricted;
-    let follows_ramp = *state == RestrictionState::Degraded || *state == RestrictionState::Retrying;
+fn add_restriction(service: &mut EvacuatedService, impeded: &ImpededService) {
+    let ImpededService { state, percent, reason, .. } = impeded;
+    let follows_ramp = *state == ImpededState::Degraded || *state == ImpededState::Retrying;
     let final_percent = if follows_ramp { 100 } else { *percent };
     if final_percent == 0 {
         service.effect = EvacuationEffect::Stays.into();

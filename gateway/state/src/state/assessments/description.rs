@@ -3,7 +3,7 @@
 use super::restriction::{FallbackCause, RestrictionStage, ServiceRestriction};
 use crate::state::replica::ClusterReplica;
 use crate::verdict::{RegressionKind, losses};
-use causeway_api::{RestrictedService, RestrictionState};
+use causeway_api::{ImpededService, ImpededState};
 use causeway_catalog::EvacuationRecord;
 use causeway_model::ServiceName;
 use causeway_wire::evacuation::CallSample;
@@ -14,15 +14,13 @@ impl ServiceRestriction {
         name: &ServiceName,
         record: &EvacuationRecord,
         replica: &ClusterReplica,
-    ) -> RestrictedService {
+    ) -> ImpededService {
         let state = match self.stage {
-            RestrictionStage::Trial => RestrictionState::Returning,
-            RestrictionStage::RolledBack => RestrictionState::RolledBack,
-            RestrictionStage::Retrying => RestrictionState::Retrying,
-            RestrictionStage::Held | RestrictionStage::Probing => RestrictionState::Held,
-            RestrictionStage::NoBetter(_) | RestrictionStage::NoReturn => {
-                RestrictionState::Degraded
-            }
+            RestrictionStage::Trial => ImpededState::Returning,
+            RestrictionStage::RolledBack => ImpededState::RolledBack,
+            RestrictionStage::Retrying => ImpededState::Retrying,
+            RestrictionStage::Held | RestrictionStage::Probing => ImpededState::Held,
+            RestrictionStage::NoBetter(_) | RestrictionStage::NoReturn => ImpededState::Degraded,
         };
         let seen_in = replica.cluster_name(self.harm.seen_in);
         let mut reason = format!("{}, as seen in {seen_in}", self.describe_harm(name));
@@ -32,7 +30,7 @@ impl ServiceRestriction {
         if let Some(obstacle) = self.obstacle_to_return(record) {
             reason = format!("{reason}; {obstacle}");
         }
-        RestrictedService {
+        ImpededService {
             service: name.to_string(),
             state: state.into(),
             percent: self.limit.min(record.percent),

@@ -2,7 +2,7 @@
 
 use crate::GatewayState;
 use crate::disk::DiskSpace;
-use causeway_api::RestrictionState;
+use causeway_api::ImpededState;
 use causeway_catalog::UndoCause;
 use causeway_identity::{CaSummary, CertificateDer, not_after};
 use causeway_model::{ClusterId, ClusterName, NodeId};
@@ -199,9 +199,9 @@ fn evacuations(state: &GatewayState, gauges: &mut GaugeSet) {
         let scope = &record.settings.scope;
         let labels = labels(&scope.cluster, &scope.zone, &state.replica.node.cluster().name);
         gauges.set_for(&labels, "evacuation_ratio", help, f64::from(record.percent) / 100.0);
-        let services = state.assessments.restricted_services(record);
+        let services = state.assessments.impeded_services(record);
         let rolled_back =
-            services.iter().filter(|service| service.state == RestrictionState::RolledBack);
+            services.iter().filter(|service| service.state == ImpededState::RolledBack);
         let latest_rollback = match record.undone {
             Some((at, UndoCause::RolledBack(_))) => Some(at),
             _ => rolled_back.filter_map(|service| service.since).max(),
@@ -217,7 +217,7 @@ fn evacuations(state: &GatewayState, gauges: &mut GaugeSet) {
             state.assessments.progress(record).is_some_and(|progress| progress.safe_to_stop);
         let help = "Whether the workloads in an evacuated place can be stopped";
         gauges.set_for(&labels, "evacuation_safe_to_stop", help, f64::from(is_safe));
-        for wanted in RestrictionState::ALL {
+        for wanted in ImpededState::ALL {
             let count = services.iter().filter(|service| service.state == *wanted).count();
             let mut labels = labels.clone();
             labels.push(("state", wanted.to_string()));
