@@ -48,6 +48,8 @@ struct EndpointGroup {
     instance: Option<WorkloadId>,
     total: u32,
     healthy: u32,
+    /// The offered ports that it does not serve. Only known in this cluster.
+    lacking_ports: Vec<PortKey>,
 }
 
 /// The placement of all services that have endpoints in `scope`.
@@ -202,7 +204,9 @@ impl ServicePlacement {
                 continue;
             }
             self.has_other_zone |= *cluster == scope.cluster;
-            self.missing_ports.retain(|port| offer.ports.protocol(*port).is_none());
+            self.missing_ports.retain(|port| {
+                offer.ports.protocol(*port).is_none() || group.lacking_ports.contains(port)
+            });
             if *rank == best {
                 self.replacements = self.replacements.saturating_add(group.healthy);
                 self.destinations.push(cluster.clone());
@@ -223,12 +227,19 @@ fn endpoint_groups(
         instance: Some(instance),
         total: 1,
         healthy: u32::from(health == Health::Healthy),
+        lacking_ports: Vec::new(),
     };
     let Some(handle) = offer.handle else {
         let rows = sources.presence.endpoints(name);
         return rows
             .filter_map(|row| {
-                Some(one(&row.locality.zone, row.workload, row.service(name)?.health))
+                let served = row.service(name)?;
+                let mut group = one(&row.locality.zone, row.workload, served.health);
+                let offered = offer.ports.iter().map(|port| port.key());
+                group
+                    .lacking_ports
+                    .extend(offered.filter(|port| served.ports.protocol(*port).is_none()));
+                Some(group)
             })
             .collect();
     };
@@ -247,7 +258,13 @@ fn endpoint_groups(
         let healthy = total.min(healthy_left);
         healthy_left -= healthy;
         if total > 0 {
-            groups.push(EndpointGroup { zone: locality.zone, instance: None, total, healthy });
+            groups.push(EndpointGroup {
+                zone: locality.zone,
+                instance: None,
+                total,
+                healthy,
+                lacking_ports: Vec::new(),
+            });
         }
     }
     groups

@@ -2,7 +2,7 @@
 
 use super::workloads::{RecordingClient, RecordingServer, call_tcp};
 use super::{PAY, preview, query, run};
-use causeway_test_mesh::{Mesh, SOON, wait_until};
+use causeway_test_mesh::{Mesh, SOON, Service, wait_until};
 use serde_json::json;
 
 #[test]
@@ -63,4 +63,19 @@ fn overlapping_evacuations_are_previewed_as_they_happen() {
     evacuate("iad", "--zone AD-2 --undo");
     client.wait_served_by(&abroad);
     assert_eq!(preview(&mesh, "iad", "--zone AD-1", PAY)["destinations"], json!(["phx"]));
+}
+
+#[test]
+fn a_port_that_only_the_evacuated_zone_serves_cannot_move() {
+    let mesh = Mesh::new("evacuate-port");
+    let iad = mesh.cluster("iad").start();
+    let idle = Service::tcp(drop);
+    let far = mesh.sidecar(&iad, "far").serve(&format!("{PAY}:80/http"), idle.addr());
+    let _far = far.flag("--zone", "AD-2").start();
+    let _near = RecordingServer::start(&mesh, &iad, PAY, "AD-1");
+    mesh.wait_offer("iad", PAY, "iad", 2);
+    wait_until(SOON, "the preview names the port", || {
+        let pay = preview(&mesh, "iad", "--zone AD-1", PAY);
+        pay["effect"] == "partly" && pay["notes"].to_string().contains("7000")
+    });
 }
