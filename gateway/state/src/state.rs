@@ -73,7 +73,7 @@ pub use workloads::{AttachmentGuard, LiveWorkloads};
 use crate::attestor_cache::AttestorCache;
 use crate::node::LocalNode;
 use crate::transit_router::TransitRouter;
-use assessments::EvacuationAssessments;
+use assessments::AssessmentStore;
 use causeway_forwarder::Forwarder;
 use causeway_jwks::{JwksClient, JwksRefreshConfig, ServerTrust};
 use causeway_runtime::{Drain, Tasks};
@@ -118,7 +118,7 @@ pub struct GatewayState {
     /// Views of services.
     pub services: Arc<ServiceViews>,
     /// How the services fare under each evacuation.
-    pub assessments: Arc<EvacuationAssessments>,
+    pub assessments: Arc<AssessmentStore>,
     /// Policy changes that this replica lacks.
     pub missed_policies: Arc<MissedPolicies>,
     /// Virtual addresses.
@@ -163,7 +163,7 @@ impl GatewayState {
             workloads: workloads.clone(),
             platform: Arc::new(platform),
             candidates: Default::default(),
-            assessments: Arc::new(EvacuationAssessments::new(replica.clone(), changes.clone())),
+            assessments: Arc::new(AssessmentStore::new(replica.clone(), changes.clone())),
             links: links.clone(),
         };
         let status = OwnStatus::new(

@@ -98,14 +98,14 @@ impl Assessment {
 }
 
 /// The latest assessment of each evacuation that this cluster has started.
-pub struct EvacuationAssessments {
+pub struct AssessmentStore {
     replica: Arc<ClusterReplica>,
     changes: Arc<ChangeFeed>,
     latest: Mutex<BTreeMap<EvacuationScope, Arc<Assessment>>>,
     unsaved: Notify,
 }
 
-impl EvacuationAssessments {
+impl AssessmentStore {
     pub(super) fn new(replica: Arc<ClusterReplica>, changes: Arc<ChangeFeed>) -> Self {
         let saved = load(&replica.node.data_dir().join(FILE)).unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot read {FILE}; held services are measured again");

@@ -10,7 +10,7 @@ mod scan;
 
 pub use platform_answers::PlatformView;
 
-use super::assessments::EvacuationAssessments;
+use super::assessments::AssessmentStore;
 use super::links::LinkedClusterMap;
 use super::{ClusterReplica, LinkTable, LiveWorkloads, PlatformMirror, names_from, offered_ports};
 use candidate_cache::{CandidateCache, CandidateKey, ServiceCandidates, SourceVersions};
@@ -63,7 +63,7 @@ pub struct ServiceViews {
     pub(super) workloads: Arc<LiveWorkloads>,
     pub(super) platform: Arc<PlatformMirror>,
     pub(super) links: Arc<LinkTable>,
-    pub(super) assessments: Arc<EvacuationAssessments>,
+    pub(super) assessments: Arc<AssessmentStore>,
     pub(super) candidates: CandidateCache,
 }
 
@@ -347,7 +347,7 @@ fn count(n: usize) -> u32 {
 
 fn peer_offer(
     catalog: &Catalog,
-    assessments: &EvacuationAssessments,
+    assessments: &AssessmentStore,
     peers: &LinkedClusterMap,
     link: &LinkRecord,
     name: &ServiceName,
