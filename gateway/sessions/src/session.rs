@@ -34,7 +34,7 @@ use causeway_transport::Connection;
 use causeway_wire::addresses::{BalancingRules, MAX_ADDRESS_QUERIES, ServiceBalancing};
 use causeway_wire::control::{
     ADDRESSES, Draining, InstancesGone, Issued, LinkRtt, MAX_INSTANCE, MAX_SERVED,
-    MAX_SUBSCRIPTIONS, MAX_WATCHED, Register, Registered, RenewNow, ToGateway,
+    MAX_SUBSCRIPTIONS, MAX_WATCHED, POLICY_DIGESTS, Register, Registered, RenewNow, ToGateway,
 };
 use causeway_wire::evacuation::SIDECAR_EVACUATIONS;
 use causeway_wire::telemetry::siblings::AttributedReport;
@@ -462,6 +462,9 @@ impl<'h> SidecarSession<'h> {
         let (mut merged, balancing) = self.state.services.service_for_sidecar(name, requester);
         if self.sidecar.protocol < SIDECAR_EVACUATIONS {
             adapt_for_older_sidecar(&mut merged.view, self.sidecar.workload);
+        }
+        if self.sidecar.protocol < POLICY_DIGESTS {
+            merged.view.offers.iter_mut().for_each(|offer| offer.policy_digest = None);
         }
         if let Some(rules) = balancing
             && requester.instance.is_some()

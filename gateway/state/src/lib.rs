@@ -39,8 +39,8 @@ pub use state::{
     ReplicaLag, RootId, ServiceViews, SessionFeed, SessionMeter, SessionMetrics, SessionUpdate,
     SiblingGateways, StateChange, TrustedDomains, ViewRequester, VipAllocator, VipOutcome,
     VipWaiter, WatchCursor, assessments, cluster_addrs, command, evacuation, explain_access,
-    inbound_policy, link_addrs, min_enforcing_version, names_from, root_id, service_access,
-    spawn_tasks, telemetry,
+    inbound_policy, link_addrs, min_enforcing_version, names_from, policy_digest, root_id,
+    service_access, spawn_tasks, telemetry,
 };
 
 // The fixture is shared with other crates, so it names this one as they do.

@@ -46,7 +46,9 @@ mod trust;
 mod vips;
 mod workloads;
 
-pub use access::{explain_access, inbound_policy, min_enforcing_version, service_access};
+pub use access::{
+    explain_access, inbound_policy, min_enforcing_version, policy_digest, service_access,
+};
 pub use addresses::ObservedAddrs;
 pub use background::spawn_tasks;
 pub use connection_limits::{

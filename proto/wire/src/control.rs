@@ -85,6 +85,8 @@ pub const MESH_EDGES: u16 = 9;
 /// The first protocol version with [`Welcome::lineage`], [`ClusterDefaults`], [`RoutesKnown`] and
 /// [`NewerRevisions`].
 pub const INCARNATIONS: u16 = 10;
+/// The first protocol version whose offers have a [`PolicyDigest`](crate::view::PolicyDigest).
+pub const POLICY_DIGESTS: u16 = 10;
 
 /// From [`ADDRESSES`] on, the protocol version and the format version advance together.
 const FORMAT_OFFSET: u16 = ADDRESSES - format::BASELINE;

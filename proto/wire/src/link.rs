@@ -14,10 +14,10 @@ use crate::evacuation::PeerEvacuations;
 use crate::federation::{
     HaveStatements, JoinFederation, MemberRoutes, StatementBatch, StatementDigest, WantStatements,
 };
-use crate::view::{BundleView, EndpointView, ExportSummary, Refusal, VersionInfo};
+use crate::view::{BundleView, EndpointView, ExportSummary, PolicyDigest, Refusal, VersionInfo};
 use causeway_model::{
     ClusterFacts, ClusterId, Epoch, GatewayFacts, NodeId, Revision, ServiceHandle, ServiceName,
-    WorkloadId,
+    Since, WorkloadId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -181,6 +181,9 @@ pub struct Endpoints {
     pub handle: ServiceHandle,
     /// At most [`MAX_LINK_ENDPOINTS`], healthy ones first.
     pub endpoints: Vec<EndpointView>,
+    /// `None` if the sender enforces no access policy for the service.
+    #[serde(with = "Since::<5>")]
+    pub policy_digest: Option<PolicyDigest>,
 }
 
 /// All instances in the receiver's cluster that the sender's workloads are connected to. Replaces

@@ -55,7 +55,21 @@ pub struct Offer {
     /// The evacuations of the cluster and its zones.
     #[serde(default, with = "Since::<4>")]
     pub evacuated: EvacuatedShares,
+    /// `None` if it enforces no access policy, has not said so yet, or is the only offer.
+    #[serde(default, with = "Since::<5>")]
+    pub policy_digest: Option<PolicyDigest>,
 }
+
+impl Offer {
+    /// Whether it may serve a call that the access policies of `other` deny.
+    pub fn lacks_policies_of(&self, other: &Self) -> bool {
+        other.policy_digest.is_some() && other.policy_digest != self.policy_digest
+    }
+}
+
+/// A hash of the access policies that a cluster enforces for a service, without their names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PolicyDigest(pub [u8; 8]);
 
 /// Everything a sidecar needs to call a service: the offers of every cluster that has it, nearest
 /// first.

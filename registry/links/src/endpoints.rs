@@ -4,7 +4,7 @@ use crate::offer_validation::check_locality;
 use causeway_model::{ClusterId, ServiceHandle};
 use causeway_wire::cid::CidKind;
 use causeway_wire::link::{Endpoints, MAX_LINK_ENDPOINTS};
-use causeway_wire::view::EndpointView;
+use causeway_wire::view::{EndpointView, PolicyDigest};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Valid endpoint weights.
@@ -29,7 +29,7 @@ pub struct EndpointCache {
     peer: ClusterId,
     used: BTreeSet<ServiceHandle>,
     /// One endpoint per instance. The random half of each connection ID is 0.
-    cached: BTreeMap<ServiceHandle, Vec<EndpointView>>,
+    cached: BTreeMap<ServiceHandle, Endpoints>,
 }
 
 impl EndpointCache {
@@ -60,18 +60,24 @@ impl EndpointCache {
             // equal
             .map(|endpoint| EndpointView { cid: endpoint.cid.with_random(0), ..endpoint })
             .collect();
+        let accepted = Endpoints { endpoints, ..frame };
         let change = EndpointChange {
-            changed: self.cached.get(&frame.handle) != Some(&endpoints),
-            dropped: count - endpoints.len(),
+            changed: self.cached.get(&frame.handle) != Some(&accepted),
+            dropped: count - accepted.endpoints.len(),
             unsolicited: false,
         };
-        self.cached.insert(frame.handle, endpoints);
+        self.cached.insert(frame.handle, accepted);
         change
     }
 
     /// The endpoints of `handle`; `None` until the peer has sent them.
     pub fn get(&self, handle: ServiceHandle) -> Option<&[EndpointView]> {
-        self.cached.get(&handle).map(Vec::as_slice)
+        self.cached.get(&handle).map(|cached| cached.endpoints.as_slice())
+    }
+
+    /// The digest that came with the endpoints of `handle`.
+    pub fn policy_digest(&self, handle: ServiceHandle) -> Option<PolicyDigest> {
+        self.cached.get(&handle)?.policy_digest
     }
 
     fn is_acceptable(&self, endpoint: &EndpointView) -> bool {
@@ -115,7 +121,7 @@ mod tests {
     }
 
     fn told(endpoints: Vec<EndpointView>) -> Endpoints {
-        Endpoints { handle: ServiceHandle(1), endpoints }
+        Endpoints { handle: ServiceHandle(1), endpoints, policy_digest: None }
     }
 
     #[test]
@@ -145,7 +151,7 @@ mod tests {
         let many = (0..100).map(|i| endpoint(i, 2, 1, i)).collect();
         assert_eq!(cache.handle_endpoints(told(many)).dropped, 100 - MAX_LINK_ENDPOINTS);
         let unsolicited =
-            Endpoints { handle: ServiceHandle(7), endpoints: vec![endpoint(1, 2, 1, 1)] };
+            Endpoints { handle: ServiceHandle(7), ..told(vec![endpoint(1, 2, 1, 1)]) };
         assert!(cache.handle_endpoints(unsolicited).unsolicited);
         assert!(cache.get(ServiceHandle(7)).is_none());
         cache.set_used(BTreeSet::new());

@@ -346,6 +346,7 @@ fn told(cluster: &ClusterFacts, healthy: u32, port: &str) -> Offer {
         stale_for: None,
         endpoints: Vec::new(),
         evacuated: Default::default(),
+        policy_digest: None,
     }
 }
 

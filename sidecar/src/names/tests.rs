@@ -102,6 +102,7 @@ fn view(service: &str, offers: &[&str]) -> ServiceView {
         stale_for: None,
         endpoints: Vec::new(),
         evacuated: Default::default(),
+        policy_digest: None,
     };
     ServiceView { name: service.parse().unwrap(), offers: (1..).zip(offers).map(offer).collect() }
 }

@@ -184,6 +184,7 @@ impl AssignedIngress {
             stale_for: None,
             endpoints: vec![endpoint],
             evacuated: Default::default(),
+            policy_digest: None,
         };
         let view = ServiceView { name: service.clone(), offers: vec![offer] };
         let (sender, view) = watch::channel(Some(view.into()));

@@ -266,6 +266,7 @@ impl EndpointPicker {
         // a connection, or a client with affinity, would stay away long after the load has passed
         let may_leave_cluster =
             access.http.as_ref().is_some_and(|http| !http.is_tunnel) || route.tcp_overflow;
+        let nearest = found.iter().map(|(candidate, _)| candidate).find(|one| one.healthy);
         let offer = |(candidate, peer): &PooledCandidate<'_>| BalancerCandidate {
             key: candidate.target,
             tier: candidate.tier,
@@ -277,6 +278,7 @@ impl EndpointPicker {
             evacuating: candidate.is_evacuating,
             takes_overflow: !candidate.is_evacuating
                 && rules.affinity_seconds == 0
+                && nearest.is_none_or(|nearest| !candidate.offer.lacks_policies_of(nearest.offer))
                 && (may_leave_cluster || self.balancers.is_own(candidate.target.cluster())),
         };
         let mut all: Vec<_> = found.iter().map(offer).collect();

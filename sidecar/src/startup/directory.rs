@@ -89,6 +89,7 @@ mod tests {
             stale_for: None,
             endpoints: Vec::new(),
             evacuated: Default::default(),
+            policy_digest: None,
         };
         let offers = (1..).zip(clusters).map(offer).collect();
         Some(Arc::new(ServiceView { name: "pay.shop".parse().unwrap(), offers }))

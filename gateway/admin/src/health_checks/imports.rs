@@ -1,4 +1,4 @@
-//! Checks for offers excluded by conflicting definitions or by the import limit.
+//! Checks for offers with conflicting definitions or policies, and for the import limit.
 
 use super::MAX_LISTED;
 use causeway_api::CheckResult;
@@ -6,6 +6,7 @@ use causeway_api::check::{ok, warning};
 use causeway_api::text::{join_limited, pluralize};
 use causeway_links::ConflictReason;
 use causeway_model::{ClusterName, ServiceName};
+use causeway_wire::view::ServiceView;
 
 const NAME: &str = "service definitions";
 
@@ -53,6 +54,33 @@ pub(super) fn definitions(excluded: &[ExcludedImport], scanned: usize, all: usiz
     let fix = "make the definitions match, or rename one of the services; `causeway services show \
         NAME` shows every cluster's offer";
     warning(NAME, seen, join_limited(causes, MAX_LISTED, "; "), fix)
+}
+
+/// Describes the copies that lack the access policies of the nearest. A linked cluster only reports
+/// its policies with its endpoints, for services in use.
+pub(super) fn copies_with_other_policies(view: &ServiceView) -> Vec<String> {
+    let mut known =
+        view.offers.iter().filter(|one| one.handle.is_none() || !one.endpoints.is_empty());
+    let Some(nearest) = known.next() else { return Vec::new() };
+    known
+        .filter(|other| other.lacks_policies_of(nearest))
+        .map(|other| {
+            format!("{} in {} and {}", view.name, nearest.cluster.name, other.cluster.name)
+        })
+        .collect()
+}
+
+/// Warns of `copies`, if there are any.
+pub(super) fn other_policies(copies: &[String]) -> Option<CheckResult> {
+    if copies.is_empty() {
+        return None;
+    }
+    let named = join_limited(copies.iter().cloned(), MAX_LISTED, ", ");
+    let cause = "each cluster enforces only its own policies, so calls do not overflow to the \
+        second one, and its policies decide after a failover or evacuation";
+    let fix = "compare `causeway get accesspolicy -o yaml` in both clusters and apply the same \
+        policies; upgrade gateways before 0.3, which do not report theirs";
+    Some(warning("service copies", format!("access policies differ: {named}"), cause, fix))
 }
 
 /// Reports that `cluster` exceeds the import limit.

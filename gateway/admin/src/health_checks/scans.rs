@@ -50,9 +50,10 @@ fn check_imports(state: &GatewayState) -> CheckFindings {
             shared.extend(page.names.into_iter().filter(is_shared));
         }
     }
-    let excluded = if shared.is_empty() { Vec::new() } else { excluded_imports(state, &shared) };
+    let differences = compare_copies(state, &shared);
     let mut found = CheckFindings::default();
-    let definitions = imports::definitions(&excluded, scanned, all);
+    found.checks.extend(imports::other_policies(&differences.other_policies));
+    let definitions = imports::definitions(&differences.excluded, scanned, all);
     found.add(
         Reason::ServiceConflict,
         &cluster_wide(&state.replica, LocationKind::Cluster),
@@ -73,22 +74,33 @@ fn check_imports(state: &GatewayState) -> CheckFindings {
     found
 }
 
-/// The excluded offers of `shared`, the services that several clusters have.
-fn excluded_imports(
-    state: &GatewayState,
-    shared: &HashSet<ServiceName>,
-) -> Vec<imports::ExcludedImport> {
+/// How the copies of services differ between clusters.
+#[derive(Default)]
+struct CopyDifferences {
+    excluded: Vec<imports::ExcludedImport>,
+    other_policies: Vec<String>,
+}
+
+/// Compares the offers of `shared`, the services that several clusters have.
+fn compare_copies(state: &GatewayState, shared: &HashSet<ServiceName>) -> CopyDifferences {
+    if shared.is_empty() {
+        return CopyDifferences::default();
+    }
+    let mut other_policies = Vec::new();
     let names = ClusterDirectory::new(&state.replica);
     let mut conflicts = Vec::new();
     let select = |name: &ServiceName| shared.contains(name);
-    state.services.scan(usize::MAX, &select, &mut |merged| conflicts.extend(merged.conflicts));
+    state.services.scan(usize::MAX, &select, &mut |merged| {
+        other_policies.extend(imports::copies_with_other_policies(&merged.view));
+        conflicts.extend(merged.conflicts);
+    });
     let excluded = conflicts.into_iter().map(|lost| imports::ExcludedImport {
         service: lost.service,
         cluster: names.name(lost.cluster),
         against: names.name(lost.against),
         why: lost.reason,
     });
-    excluded.collect()
+    CopyDifferences { excluded: excluded.collect(), other_policies }
 }
 
 /// One page of a linked cluster's imports, in name order.

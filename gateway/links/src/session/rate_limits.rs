@@ -153,7 +153,7 @@ mod tests {
     }
 
     fn endpoints() -> LinkMessage {
-        Endpoints { handle: ServiceHandle(1), endpoints: Vec::new() }.into()
+        Endpoints { handle: ServiceHandle(1), endpoints: Vec::new(), policy_digest: None }.into()
     }
 
     fn heartbeat() -> LinkMessage {

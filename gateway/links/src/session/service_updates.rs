@@ -16,7 +16,9 @@ use causeway_catalog::{Catalog, CatalogEvent, EventReplay};
 use causeway_gateway_state::assessments::AssessmentStore;
 use causeway_gateway_state::evacuation::adapt_for_older_peer;
 use causeway_gateway_state::throttle::UpdateThrottle;
-use causeway_gateway_state::{ClusterReplica, GatewayState, LinkTable, ServiceViews, StateChange};
+use causeway_gateway_state::{
+    ClusterReplica, GatewayState, LinkTable, ServiceViews, StateChange, policy_digest,
+};
 use causeway_links::path_health::LOSS_TIMEOUT;
 use causeway_links::{
     DIGEST_INTERVAL, DigestAction, ExportCursor, ImportChange, SkippedExport, SnapshotFetch,
@@ -27,6 +29,7 @@ use causeway_wire::evacuation::LINK_EVACUATIONS;
 use causeway_wire::link::{
     Endpoints, Exports, ExportsDigest, HaveExports, LinkMessage, UseServices,
 };
+use causeway_wire::telemetry::links::LINK_FORMAT_5;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
@@ -439,13 +442,13 @@ impl<'h> ExportUpdates<'h> {
 /// A service that the peer uses.
 #[derive(Default)]
 struct UsedService {
-    /// The export revision and CID key epoch when the endpoints were last read.
+    /// The export revision, CID key epoch and policy revision when the endpoints were last read.
     version: EndpointsVersion,
     /// Hash of the endpoints last sent.
     sent_hash: Option<u64>,
 }
 
-type EndpointsVersion = (Option<Revision>, Option<Epoch>);
+type EndpointsVersion = (Option<Revision>, Option<Epoch>, Revision);
 
 /// Pending endpoint lists of the services that the peer uses.
 struct EndpointUpdates<'h> {
@@ -551,15 +554,23 @@ impl<'h> EndpointUpdates<'h> {
                 self.throttle.schedule(now + STARTUP_POLL_INTERVAL);
                 continue;
             }
+            let policy_digest = match catalog.service_by_handle(handle) {
+                Some(export)
+                    if !endpoints.is_empty() && self.evacuations.protocol >= LINK_FORMAT_5 =>
+                {
+                    policy_digest(&catalog, &export.service)
+                }
+                _ => None,
+            };
             // Endpoints that cannot be encoded cannot be sent.
-            let bytes = to_vec(&endpoints).inspect_err(|error| {
+            let bytes = to_vec(&(&endpoints, policy_digest)).inspect_err(|error| {
                 tracing::debug!(?handle, %error, "cannot send endpoints");
             });
             let Ok(bytes) = bytes else { continue };
             let hash = hash(&bytes);
             if used.sent_hash.replace(hash) != Some(hash) {
                 tracing::debug!(?handle, endpoints = endpoints.len(), "sending endpoints");
-                return Some(Endpoints { handle, endpoints }.into());
+                return Some(Endpoints { handle, endpoints, policy_digest }.into());
             }
         }
         None
@@ -569,5 +580,5 @@ impl<'h> EndpointUpdates<'h> {
 fn version(catalog: &Catalog, handle: ServiceHandle, peer: &ClusterName) -> EndpointsVersion {
     let export = catalog.service_by_handle(handle).filter(|one| catalog.is_exported_to(one, peer));
     let key = catalog.cluster().and_then(|cluster| cluster.newest_cid_key());
-    (export.map(|export| export.changed), key.map(|(epoch, _)| epoch))
+    (export.map(|export| export.changed), key.map(|(epoch, _)| epoch), catalog.access_revision())
 }

@@ -10,7 +10,9 @@ use causeway_policy::{
     AccessRules, Caller, ClustersByDomain, InboundDecision, InboundPolicy, Operation,
 };
 use causeway_wire::control::{ACCESS_POLICIES, CLUSTER_SELECTORS, INNER_CLAIMS, ServiceAccess};
-use std::collections::BTreeMap;
+use causeway_wire::view::PolicyDigest;
+use sha2::{Digest, Sha256};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The minimum control protocol version that a sidecar needs to enforce the policies of `service`,
@@ -27,6 +29,20 @@ pub fn min_enforcing_version(catalog: &Catalog, service: &ServiceName) -> u16 {
         }
     };
     all.filter(|policy| policy.mode() == AccessMode::Enforce).map(from).max().unwrap_or_default()
+}
+
+/// Equal in clusters that enforce the same policies for `service`. `None` if none are enforced.
+pub fn policy_digest(catalog: &Catalog, service: &ServiceName) -> Option<PolicyDigest> {
+    let enforced: BTreeSet<Vec<u8>> = catalog
+        .access_policies_of(service)
+        .filter(|(_, policy)| policy.mode() == AccessMode::Enforce)
+        .map(|(_, policy)| serde_json::to_vec(&**policy).unwrap_or_default())
+        .collect();
+    if enforced.is_empty() {
+        return None;
+    }
+    let hash = enforced.iter().fold(Sha256::new(), Sha256::chain_update).finalize();
+    Some(PolicyDigest(std::array::from_fn(|index| hash[index])))
 }
 
 /// Names of this cluster and all linked clusters, by trust domain.

@@ -10,6 +10,7 @@ mod scan;
 
 pub use platform_answers::PlatformView;
 
+use super::access::policy_digest;
 use super::assessments::AssessmentStore;
 use super::links::LinkedClusterMap;
 use super::{ClusterReplica, LinkTable, LiveWorkloads, PlatformMirror, names_from, offered_ports};
@@ -161,7 +162,8 @@ impl ServiceViews {
         let peers = shared.filter_map(|link| {
             peer_offer(catalog, &self.assessments, sources.peers, link, name, requester)
         });
-        merge_by_link_order(name, self.replica.node.cluster(), local, peers, requester.locality)
+        let own = self.replica.node.cluster();
+        with_own_digest(catalog, merge_by_link_order(name, own, local, peers, requester.locality))
     }
 
     fn local_offer(
@@ -196,6 +198,7 @@ impl ServiceViews {
             stale_for: None,
             endpoints: endpoint_views(keys, selected),
             evacuated,
+            policy_digest: None,
         })
     }
 
@@ -315,6 +318,17 @@ impl ServiceViews {
     }
 }
 
+/// Adds the policy digest to this cluster's offer, if there are others to compare it with.
+fn with_own_digest(catalog: &Catalog, mut merged: MergedOffers) -> MergedOffers {
+    let view = &mut merged.view;
+    if view.offers.len() > 1
+        && let Some(own) = view.offers.iter_mut().find(|offer| offer.handle.is_none())
+    {
+        own.policy_digest = policy_digest(catalog, &view.name);
+    }
+    merged
+}
+
 /// The exports to `cluster`, by handle.
 fn exports(
     catalog: &Catalog,
@@ -365,7 +379,12 @@ fn peer_offer(
         .chain(peer.evacuated_for(name))
         .collect();
     let endpoints = select_endpoints(endpoints, requester, &evacuated);
-    let offer = Offer { cluster: link.peer.clone(), evacuated, ..import.offer(stale, &endpoints) };
+    let offer = Offer {
+        cluster: link.peer.clone(),
+        evacuated,
+        policy_digest: peer.endpoints.policy_digest(import.handle()),
+        ..import.offer(stale, &endpoints)
+    };
     let may_merge = match &link.merge_namespaces {
         MergeRule::All => true,
         MergeRule::None => false,

@@ -288,6 +288,7 @@ fn service() -> ServiceView {
         stale_for: None,
         endpoints: endpoints(),
         evacuated: Default::default(),
+        policy_digest: None,
     };
     let imported = Offer {
         cluster: facts("phx", 2),

@@ -6,6 +6,7 @@ use causeway_model::{Epoch, NodeId, Revision, ServiceHandle, WorkloadId};
 use causeway_wire::evacuation::{PeerEvacuations, PeerLimits, ServiceLimits};
 use causeway_wire::federation::*;
 use causeway_wire::link::*;
+use causeway_wire::view::PolicyDigest;
 
 pub(crate) fn messages() -> Examples<LinkMessage> {
     let handle = ServiceHandle(0x1122_3344_5566_7788);
@@ -46,7 +47,11 @@ pub(crate) fn messages() -> Examples<LinkMessage> {
         .with("send-snapshot", SendSnapshot {})
         .with("have-exports", HaveExports { epoch: Epoch(3), revision: Revision(300) })
         .with("use-services", UseServices { handles: vec![handle] })
-        .with("endpoints", Endpoints { handle, endpoints: endpoints() })
+        .with("endpoints", Endpoints { handle, endpoints: endpoints(), policy_digest: None })
+        .with(
+            "endpoints-with-policies",
+            Endpoints { handle, endpoints: Vec::new(), policy_digest: Some(PolicyDigest([7; 8])) },
+        )
         .with("watch-instances", WatchPeerInstances { instances: instances.clone() })
         .with("instances-gone", PeerInstancesGone { instances })
         .with("unlink", Unlink {})

@@ -69,6 +69,7 @@ impl<'a> ImportedOffer<'a> {
             stale_for: stale_for.map(|silent| u32::try_from(silent.as_secs()).unwrap_or(u32::MAX)),
             endpoints: endpoints.iter().take(MAX_ENDPOINTS).cloned().collect(),
             evacuated: Default::default(),
+            policy_digest: None,
         }
     }
 }

@@ -26,6 +26,7 @@ fn offer(id: u32, at: &str, list: &[&str]) -> Offer {
         stale_for: None,
         endpoints: Vec::new(),
         evacuated: Default::default(),
+        policy_digest: None,
     }
 }
 

@@ -80,6 +80,7 @@ fn known(ca: &ClusterCa) -> StateSnapshot {
         stale_for: Some(3),
         endpoints: vec![endpoint],
         evacuated: Default::default(),
+        policy_digest: None,
     };
     let gateway = GatewayFacts {
         node: NodeId(u64::MAX - 1),

@@ -139,6 +139,7 @@ fn view(service: &str) -> ServiceView {
         stale_for: None,
         endpoints: Vec::new(),
         evacuated: Default::default(),
+        policy_digest: None,
     };
     ServiceView { name: name(service), offers: vec![offer] }
 }

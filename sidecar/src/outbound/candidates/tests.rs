@@ -39,6 +39,7 @@ fn offer(id: u32, place: &str, endpoints: Vec<EndpointView>) -> Offer {
         stale_for: None,
         endpoints,
         evacuated: Default::default(),
+        policy_digest: None,
     }
 }
 

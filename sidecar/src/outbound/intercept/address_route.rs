@@ -114,6 +114,7 @@ fn view_of(
         stale_for: None,
         endpoints: endpoint.into_iter().cloned().collect(),
         evacuated: Default::default(),
+        policy_digest: None,
     };
     Some(Arc::new(ServiceView { name: target.service.clone(), offers: vec![offer] }))
 }

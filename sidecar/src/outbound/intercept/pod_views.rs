@@ -158,6 +158,7 @@ mod tests {
                 stale_for: None,
                 endpoints: others.iter().copied().map(of_instance).collect(),
                 evacuated: Default::default(),
+                policy_digest: None,
             };
             let handle = Some(causeway_model::ServiceHandle(7));
             let far = Offer { handle, ..own.clone() };

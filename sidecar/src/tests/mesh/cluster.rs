@@ -70,6 +70,7 @@ impl Cluster {
             stale_for: None,
             endpoints: Vec::new(),
             evacuated: Default::default(),
+            policy_digest: None,
         }
     }
 

@@ -182,7 +182,11 @@ impl Peer {
             weight: 100,
             health: Health::Healthy,
         };
-        Endpoints { handle, endpoints: (0..MAX_ENDPOINTS as u64).map(endpoint).collect() }
+        Endpoints {
+            handle,
+            endpoints: (0..MAX_ENDPOINTS as u64).map(endpoint).collect(),
+            policy_digest: None,
+        }
     }
 }
 

@@ -6,8 +6,8 @@ pub(crate) mod fixture;
 mod replica;
 
 use crate::open_loop::OpenLoopLoad;
-use causeway_test_mesh::Mesh;
-use fixture::{HEAVY, Served, TwoRegions, wait_for_batch, wait_local, wait_routed};
+use causeway_test_mesh::{Mesh, SOON, get, wait_until};
+use fixture::{HEAVY, Served, TwoRegions, deny_path, wait_for_batch, wait_local, wait_routed};
 use serde_json::json;
 
 pub(crate) const POOL: &str = "pool.test:80/http";
@@ -77,6 +77,27 @@ fn connections_leave_the_cluster_only_if_a_route_allows_it() {
     free.end();
     wait_for_batch(&default, 75, "connections stay without it", is_overloaded_in_place);
     default.end();
+}
+
+#[test]
+fn calls_overflow_only_to_a_copy_with_the_same_policies() {
+    let mesh = Mesh::new("overflow-policies");
+    let regions = TwoRegions::start(&mesh, &mesh, &[POOL]);
+    wait_local(&regions.addrs);
+    deny_path(&mesh, "iad", "pool.test");
+    wait_until(SOON, "the policy is enforced", || {
+        get(regions.addrs[0], "/denied").is_ok_and(|response| response.status == 403)
+    });
+    let check = || mesh.run(&["check", "--context", "iad"]).stdout;
+    assert!(check().contains("access policies differ: pool.test in iad and phx"));
+
+    regions.near[0].set_broken(true);
+    let load = OpenLoopLoad::start(&regions.addrs, HEAVY);
+    wait_for_batch(&load, 50, "calls stay with the policy", |served| served.failed == 50);
+    deny_path(&mesh, "phx", "pool.test");
+    wait_for_batch(&load, 50, "calls leave once both have it", |served| served.far >= 45);
+    load.end();
+    assert!(!check().contains("access policies differ"));
 }
 
 fn is_overloaded_in_place(served: Served) -> bool {

@@ -165,6 +165,7 @@ pub(super) mod tests {
         };
         Offered {
             evacuated: Default::default(),
+            policy_digest: None,
             identities: vec![format!("spiffe://{name}.mesh/ns/shop/sa/payments").parse().unwrap()],
             cluster,
             handle: None,

@@ -1,7 +1,7 @@
 //! Builds the views of many services at a cost that follows the number of offers. Looking each one
 //! up would search every linked cluster for it.
 
-use super::{ServiceViews, peer_offer};
+use super::{ServiceViews, peer_offer, with_own_digest};
 use causeway_catalog::{Catalog, LinkRecord};
 use causeway_links::{MergedOffers, merge_by_link_order};
 use causeway_model::ServiceName;
@@ -34,7 +34,8 @@ impl ServiceViews {
                 let remote = links.iter().filter_map(|link| {
                     peer_offer(&catalog, &self.assessments, &peers, link, name, by)
                 });
-                visit(merge_by_link_order(name, own, local, remote, by.locality));
+                let merged = merge_by_link_order(name, own, local, remote, by.locality);
+                visit(with_own_digest(&catalog, merged));
                 offers += 1 + links.len();
             }
         }

@@ -26,6 +26,7 @@ pub(super) fn view(service: &str, healthy: u32) -> ServiceView {
         stale_for: None,
         endpoints: Vec::new(),
         evacuated: Default::default(),
+        policy_digest: None,
     };
     ServiceView { name: name(service), offers: vec![offer] }
 }

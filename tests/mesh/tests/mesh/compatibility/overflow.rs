@@ -2,8 +2,9 @@
 
 use super::Releases;
 use crate::open_loop::OpenLoopLoad;
-use crate::overflow::fixture::{HEAVY, TwoRegions, wait_for_batch, wait_local};
+use crate::overflow::fixture::{HEAVY, TwoRegions, deny_path, wait_for_batch, wait_local};
 use crate::overflow::{POOL, check_failing_replica, check_overflow};
+use causeway_test_mesh::{SOON, Service, get, wait_until};
 
 #[test]
 fn a_new_client_balances_old_servers() {
@@ -29,4 +30,36 @@ fn an_old_client_calls_a_busy_new_server() {
         assert_eq!(error, "status 503");
     }
     wait_local(&regions.addrs);
+}
+
+#[test]
+fn old_peers_get_endpoints_without_policy_digests() {
+    let Some(Releases { old, new }) =
+        Releases::find("old_peers_get_endpoints_without_policy_digests")
+    else {
+        return;
+    };
+    let mesh = &new.mesh;
+    let iad = mesh.cluster("iad").start();
+    let phx = old.mesh.cluster("phx").start();
+    mesh.link(&iad, &phx);
+    deny_path(mesh, "iad", "pool.test");
+    let application = Service::http("pool");
+    let _servers = [&iad, &phx].map(|cluster| {
+        let server = mesh.sidecar(cluster, &format!("pool-{}", cluster.name()));
+        let server = server.serve(POOL, application.addr()).start();
+        mesh.ok(&["export", "pool.test", "--context", cluster.name()]);
+        server
+    });
+    mesh.wait_offer("iad", "pool.test", "phx", 1);
+    let _clients = [&iad, &phx].map(|cluster| {
+        let client = old.mesh.sidecar(cluster, &format!("client-{}", cluster.name()));
+        let client = client.listen("pool.test:80").start();
+        assert_eq!(get(client.addr("pool.test:80"), "/").unwrap().status, 200);
+        client
+    });
+    wait_until(SOON, "the old gateway has the endpoints of both clusters", || {
+        let service = mesh.json(&["services", "show", "pool.test", "--context", "phx"]);
+        (0..2).all(|offer| service["offers"][offer]["endpoints"][0].is_object())
+    });
 }

@@ -72,10 +72,27 @@ impl TwoRegions {
             "metadata": { "name": service },
             "spec": { "parentRefs": [{ "name": service }], "rules": [marker, rule] },
         });
-        let file = self.mesh.path("route.yaml");
-        std::fs::write(&file, route.to_string()).unwrap();
-        self.mesh.ok(&["apply", "-f", file.to_str().unwrap(), "--context", "iad"]);
+        apply(&self.mesh, "iad", &route);
     }
+}
+
+/// Applies a policy that denies `/denied`, under a name that only `cluster` uses.
+pub(crate) fn deny_path(mesh: &Mesh, cluster: &str, service: &str) {
+    let rules =
+        json!([{ "action": "deny", "to": [{ "paths": ["/denied"] }] }, { "action": "allow" }]);
+    let policy = json!({
+        "apiVersion": "causeway/v1",
+        "kind": "AccessPolicy",
+        "metadata": { "name": format!("{cluster}.test") },
+        "spec": { "service": service, "rules": rules },
+    });
+    apply(mesh, cluster, &policy);
+}
+
+fn apply(mesh: &Mesh, cluster: &str, document: &Value) {
+    let file = mesh.path("document.yaml");
+    std::fs::write(&file, document.to_string()).unwrap();
+    mesh.ok(&["apply", "-f", file.to_str().unwrap(), "--context", cluster]);
 }
 
 pub(crate) fn wait_routed(addr: SocketAddr) {
