@@ -69,9 +69,16 @@ fn overlapping_evacuations_are_previewed_as_they_happen() {
 fn a_port_that_only_the_evacuated_zone_serves_cannot_move() {
     let mesh = Mesh::new("evacuate-port");
     let iad = mesh.cluster("iad").start();
-    let idle = Service::tcp(drop);
+    let idle = Service::tcp(|_| Ok(()));
     let far = mesh.sidecar(&iad, "far").serve(&format!("{PAY}:80/http"), idle.addr());
-    let _far = far.flag("--zone", "AD-2").start();
+    let _far = far.flag("--region", "us-ashburn-1").flag("--zone", "AD-2").start();
+    let more_ports = json!({
+        "apiVersion": "causeway/v1", "kind": "Service", "metadata": { "name": PAY },
+        "spec": { "ports": ["80/http", "7000/opaque", "5300/udp"] },
+    });
+    let file = mesh.path("service.json");
+    std::fs::write(&file, more_ports.to_string()).unwrap();
+    mesh.ok(&["apply", "-f", file.to_str().unwrap(), "--context", "iad"]);
     let _near = RecordingServer::start(&mesh, &iad, PAY, "AD-1");
     mesh.wait_offer("iad", PAY, "iad", 2);
     wait_until(SOON, "the preview names the port", || {
