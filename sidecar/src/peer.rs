@@ -36,7 +36,8 @@ use causeway_transport::{
     close_reason, peer_chain,
 };
 use causeway_wire::data::{
-    CompressedServices, DataHello, DataMessage, LARGE_PACKETS, STRIPES, WorkloadDescription,
+    CompressedServices, DataHello, DataMessage, LARGE_PACKETS, RESET_NOTICES, STRIPES,
+    WorkloadDescription,
 };
 use causeway_wire::{CloseCode, Message};
 use futures_util::future::Shared;
@@ -168,6 +169,9 @@ impl PeerConnection {
         let now = Instant::now();
         let readers =
             StalledReaders::new(connection.clone(), spare, hello.version.protocol >= STRIPES);
+        if hello.version.protocol >= RESET_NOTICES {
+            readers.flow_control().enable_reset_notices();
+        }
         let liveness = ConnectionLiveness::new(connection.stats().udp_rx.datagrams, now);
         Self {
             connection,

@@ -33,7 +33,7 @@ use causeway_transport::DataSendStream;
 use causeway_wire::CloseCode;
 use libc::MSG_MORE;
 use quick_ack::{QuickAckPolicy, acknowledge};
-use reset::{flush_and_reset_stream, flush_and_reset_tcp};
+use reset::{flush_and_reset_stream, flush_and_reset_tcp, is_reset_announced};
 use socket2::SockRef;
 use std::cell::RefCell;
 use std::io::{self, ErrorKind, IoSlice};
@@ -203,7 +203,7 @@ async fn relay_both_ways(
             }
             RelayStep::ToPeer(Err(end)) | RelayStep::FromPeer(Err(end)) => return end,
             RelayStep::FromPeer(Ok(())) if state == FromPeerState::Open => {
-                if is_reset(send).await {
+                if is_reset(send).await || is_reset_announced(send, context) {
                     return PEER_RESET;
                 }
                 state = FromPeerState::Last;

@@ -41,12 +41,15 @@ pub const PINNED_CONNECTIONS: u16 = 4;
 /// The first protocol version that supports [`LargePacketRequest`].
 pub const LARGE_PACKETS: u16 = 5;
 
+/// The first protocol version that supports [`ResetNotice`].
+pub const RESET_NOTICES: u16 = 6;
+
 /// The most services in [`CompressedServices`].
 pub const MAX_COMPRESSED_SERVICES: usize = 64;
 
 /// The version that this release sends in [`DataHello`].
 pub fn own_version() -> VersionInfo {
-    VersionInfo { protocol: LARGE_PACKETS, ..VersionInfo::current() }
+    VersionInfo { protocol: RESET_NOTICES, ..VersionInfo::current() }
 }
 
 /// Identifies the sender, once per connection.
@@ -272,6 +275,17 @@ impl CompressedServices {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CompressionStart;
 
+/// The end of the sender's data on `stream` will stand for a TCP reset. Sent on the control stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ResetNotice {
+    /// The QUIC stream that carries the TCP connection.
+    pub stream: u64,
+}
+
+/// The reply to each [`ResetNotice`], in the same order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ResetConfirmation;
+
 messages! {
     /// Messages between sidecars, sent before any application data.
     DataMessage {
@@ -317,5 +331,9 @@ messages! {
         20 = CompressedServices(CompressedServices),
         /// Starts a compressed stream.
         21 = CompressionStart(CompressionStart),
+        /// Announces a TCP reset.
+        22 = ResetNotice(ResetNotice),
+        /// Confirms that announcement.
+        23 = ResetConfirmation(ResetConfirmation),
     }
 }

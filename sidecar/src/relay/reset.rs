@@ -2,15 +2,15 @@
 
 use super::{FromPeerCopier, RelayContext, ToPeerCopier, WriteHint};
 use crate::access_log::wait_unchanged;
-use crate::quic_stream::{ChunkReader, RelayEnd, RelayStream};
+use crate::quic_stream::{ChunkReader, RelayEnd, RelayStream, check_writable};
 use causeway_model::Backoff;
-use causeway_transport::VarInt;
+use causeway_transport::{DataSendStream, VarInt};
 use causeway_wire::CloseCode;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use socket2::SockRef;
 use std::time::Duration;
 use tokio::net::TcpStream;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 /// How long the peer may stall while data from before a reset is flushed.
 const PEER_FLUSH_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 2 } else { 5 });
@@ -41,9 +41,18 @@ pub(super) async fn flush_and_reset_stream(
         () = wait_unchanged(PEER_FLUSH_TIMEOUT, || meter.bytes()) => false,
     };
     if flushed && stopped {
+        let deadline = Instant::now() + PEER_FLUSH_TIMEOUT;
+        let (send, _) = stream.halves();
+        // The peer misses the stop if its own FIN crosses it. After an earlier FIN from this side,
+        // the data is complete anyway.
+        if let Some(readers) = readers
+            && check_writable(send).await.is_ok()
+        {
+            let _ = timeout_at(deadline, readers.flow_control().announce_reset(send.id())).await;
+        }
         stream.finish();
         // keep the connection in use until the data is acknowledged
-        let _ = timeout(PEER_FLUSH_TIMEOUT, stream.wait_acknowledged()).await;
+        let _ = timeout_at(deadline, stream.wait_acknowledged()).await;
     } else {
         if flushed {
             // quinn does not expose unsent bytes per stream, and other streams may never go quiet
@@ -54,6 +63,11 @@ pub(super) async fn flush_and_reset_stream(
         }
         stream.abort(CloseCode::TcpReset);
     }
+}
+
+/// Whether the peer has said that the end of its data stands for a reset.
+pub(super) fn is_reset_announced(send: &DataSendStream, context: RelayContext<'_>) -> bool {
+    context.readers.is_some_and(|readers| readers.flow_control().is_reset_announced(send.id()))
 }
 
 /// Flushes the peer's data to the application, then resets the TCP connection, which discards

@@ -152,15 +152,23 @@ async fn data_sent_before_a_reset_arrives_after_a_half_close() {
     let (mut client, mut server) = connected(&listener, pair.listen).await;
     client.write_all(b"unread").await.unwrap();
     client.shutdown().await.unwrap();
-    let half_closed = async {
-        while !server.ready(tokio::io::Interest::READABLE).await.unwrap().is_read_closed() {
-            tokio::task::yield_now().await;
-        }
-    };
-    timeout(SOON, half_closed).await.unwrap();
     server.write_all(&vec![7; 60_000]).await.unwrap();
     close_unread(server).await;
     assert_eq!(last_words(&mut client).await.len(), 60_000);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_reset_that_crosses_a_half_close_is_no_normal_end() {
+    let (listener, addr) = application().await;
+    let pair = pair(addr).await;
+    let (mut client, mut server) = connected(&listener, pair.listen).await;
+    // The rest of the data needs a round trip, in which the client's FIN is acknowledged.
+    fill(&mut server).await;
+    pair.forwarder.delay(Duration::from_millis(20));
+    client.shutdown().await.unwrap();
+    server.set_zero_linger().unwrap();
+    drop(server);
+    is_reset(&mut client).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

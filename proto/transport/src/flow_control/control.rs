@@ -8,7 +8,8 @@ use crate::connection::close;
 use crate::error::FrameError;
 use crate::frames::read_frame;
 use causeway_wire::data::{
-    DataMessage, LargePacketStripe, MAX_STREAM_HEADER, RedundancyRequest, StripeEnd, StripeStart,
+    DataMessage, LargePacketStripe, MAX_STREAM_HEADER, RedundancyRequest, ResetConfirmation,
+    StripeEnd, StripeStart,
 };
 use causeway_wire::{CloseCode, Message};
 use quinn::{Connection, ConnectionError, SendStream};
@@ -47,6 +48,7 @@ impl FlowControl {
         let mut state = self.lock();
         state.closed = true;
         state.stripe_connections.close();
+        state.resets.close();
         state.outbound.clear();
         state.inbound.values_mut().for_each(super::InboundTransfer::wake);
     }
@@ -153,6 +155,11 @@ impl FlowControl {
                     self.apply_send_window(state);
                 }
             }
+            DataMessage::ResetNotice(notice) => {
+                state.resets.on_notice(notice.stream);
+                self.send(state, ResetConfirmation);
+            }
+            DataMessage::ResetConfirmation(_) => state.resets.on_confirmation(),
             DataMessage::Redundancy(_) => _ = self.congestion.enable_redundancy(),
             DataMessage::LargePacketRequest(_) => self.demand.requested.notify_one(),
             DataMessage::LargePacketEnd(_) => state.stripe_connections.on_end(),
