@@ -8,6 +8,7 @@ use causeway_api::Severity;
 use causeway_api::diagnosis::DiagnosedCause;
 use causeway_api::stats::{EndpointTraffic, TrafficSummary};
 use causeway_api::text::pluralize;
+use causeway_wire::telemetry::FailureReason;
 use std::collections::HashSet;
 
 /// Requests to a service that has never responded are reported from this age.
@@ -16,11 +17,49 @@ pub(super) const NEVER_ANSWERED_MS: u64 = 10_000;
 const MIN_OVERDUE: u64 = 3;
 /// With this many successes at another endpoint, a working one would have had some too.
 const MIN_SUCCESSES: u64 = 10;
+/// The precision with which an endpoint's answers and timeouts are put in order.
+const ORDER_STEP_SECS: usize = 4;
 
 fn is_stalled(traffic: &TrafficSummary) -> bool {
     traffic.overdue_requests > 0
         || traffic.oldest_waiting_ms >= Some(NEVER_ANSWERED_MS)
         || timeouts(traffic) > 0
+}
+
+fn has_answered(traffic: &TrafficSummary) -> bool {
+    let mut reasons =
+        traffic.failures.iter().filter_map(|failure| FailureReason::from_text(&failure.reason));
+    succeeded(traffic) > 0
+        || reasons.any(|reason| matches!(reason, FailureReason::Http(_) | FailureReason::Grpc(_)))
+}
+
+/// Removes the endpoints that have answered since their last timeout. They may get no calls now
+/// because others are nearer or better. `read_last` returns the traffic of so many seconds.
+pub(super) fn remove_recovered(
+    tried: &mut Vec<EndpointTraffic>,
+    read_last: impl Fn(u32) -> Vec<EndpointTraffic>,
+) {
+    let mut undecided: HashSet<_> = tried
+        .iter()
+        .filter(|endpoint| {
+            timeouts(&endpoint.traffic) > 0 && endpoint.traffic.overdue_requests == 0
+        })
+        .map(|endpoint| endpoint.id.clone())
+        .collect();
+    let mut recovered = HashSet::new();
+    for seconds in (LATEST_SECS..TRIAL_SECS).step_by(ORDER_STEP_SECS) {
+        if undecided.is_empty() {
+            break;
+        }
+        for EndpointTraffic { id, traffic, .. } in read_last(seconds) {
+            if timeouts(&traffic) > 0 {
+                undecided.remove(&id);
+            } else if has_answered(&traffic) && undecided.remove(&id) {
+                recovered.insert(id);
+            }
+        }
+    }
+    tried.retain(|endpoint| !recovered.contains(&endpoint.id));
 }
 
 /// The endpoints that hang while another one works, and the service if requests pile up.

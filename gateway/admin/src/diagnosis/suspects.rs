@@ -94,8 +94,10 @@ impl<'a> SuspectExaminer<'a> {
         let Some(Ok(name)) = clusters.first().map(|stats| stats.service.parse()) else {
             return Vec::new();
         };
-        let mut endpoints = [WINDOW_SECS, LATEST_SECS, TRIAL_SECS]
-            .map(|seconds| traffic::endpoints(self.state, self.names, &name, seconds));
+        let read_last = |seconds| traffic::endpoints(self.state, self.names, &name, seconds);
+        let mut tried = read_last(TRIAL_SECS);
+        hangs::remove_recovered(&mut tried, read_last);
+        let mut endpoints = [read_last(WINDOW_SECS), read_last(LATEST_SECS), tried];
         let mut causes = Vec::new();
         let mut history = None;
         for stats in clusters {

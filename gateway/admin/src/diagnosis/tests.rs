@@ -1,7 +1,7 @@
 //! Tests of the rules' thresholds and of the ranking.
 
 use super::service_traffic::ServiceTraffic;
-use super::{FirstNoticed, failures, latency, overload, ranking};
+use super::{FirstNoticed, failures, hangs, latency, overload, ranking};
 use crate::health_checks::Reason;
 use crate::health_checks::findings::{cause, location};
 use causeway_api::LocationKind;
@@ -127,6 +127,28 @@ fn an_endpoint_is_named_only_if_another_does_better() {
     assert_eq!(named(taking(100, 1.0)), ["failing-endpoint 0", "failing-service pay.shop"]);
     assert_eq!(named(failing(100, 6, "http-500")), ["failing-service pay.shop"]);
     assert_eq!(named(taking(9, 1.0)), ["failing-service pay.shop"]);
+}
+
+#[test]
+fn an_endpoint_that_has_answered_since_its_timeout_is_not_hung() {
+    let is_hung = |seconds_ago: u32, call: &TrafficSummary| {
+        let read_last = |seconds: u32| {
+            let traffic = match seconds {
+                30.. => failing(100, 1, "no-response"),
+                _ if seconds >= seconds_ago => call.clone(),
+                _ => TrafficSummary::default(),
+            };
+            let cluster = "phx".into();
+            vec![EndpointTraffic { id: "0".into(), cluster, host: None, zone: None, traffic }]
+        };
+        let mut tried = read_last(50);
+        hangs::remove_recovered(&mut tried, read_last);
+        !tried.is_empty()
+    };
+    assert!(!is_hung(20, &taking(1, 1.0)));
+    assert!(!is_hung(2, &failing(1, 1, "http-503")));
+    assert!(is_hung(20, &failing(1, 1, "cancelled")));
+    assert!(is_hung(40, &taking(1, 1.0)));
 }
 
 #[test]
