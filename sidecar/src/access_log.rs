@@ -32,6 +32,7 @@ use causeway_model::{
 };
 use causeway_runtime::DrainGuard;
 use causeway_runtime::logs::{enter_span, is_debug_enabled};
+use causeway_telemetry::FailureReason;
 use causeway_wire::CloseCode;
 use causeway_wire::data::WorkloadDescription;
 use causeway_wire::telemetry::outside::{OutsideCounts, OutsideHost};
@@ -443,7 +444,7 @@ impl AccessLogEntry {
             && status.is_some()
             && http.outcome().is_error()
         {
-            pick.set_outcome(http.outcome());
+            pick.record_late_error(http.outcome());
         }
     }
 
@@ -501,7 +502,14 @@ impl Drop for AccessLogEntry {
         if let Some(pick) = self.pick()
             && record.parties.protocol != Protocol::Udp
         {
-            pick.record_outcome(failure, self.reason == ReasonCode::Done);
+            if failure.is_some_and(FailureReason::is_response_timeout)
+                && self.role != AttemptRole::Mirror
+                && self.metrics.traffic.may_be_long_poll(&record)
+            {
+                pick.record_possible_long_poll();
+            } else {
+                pick.record_outcome(failure, self.reason == ReasonCode::Done);
+            }
         }
         if is_debug_enabled() {
             self.debug_end(failure, duration);

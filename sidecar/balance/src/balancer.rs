@@ -355,6 +355,11 @@ impl<K: Copy + Ord> Balancer<K> {
         }
     }
 
+    /// Whether the endpoint's reported queue explains why the last caller gave up.
+    pub fn is_queue_too_long(&self, key: K) -> bool {
+        self.endpoints.get(&key).is_some_and(|endpoint| endpoint.load.is_queue_too_long)
+    }
+
     /// Whether the endpoint may be connected to in advance: it is not ejected, or its ejection has
     /// expired.
     pub fn may_connect(&self, key: K, now: Instant) -> bool {

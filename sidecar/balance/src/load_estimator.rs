@@ -90,6 +90,7 @@ impl LoadEstimator {
             CallOutcome::Succeeded => {
                 self.failures.record(false, now);
                 self.quota.record_served(caller);
+                is_explained = self.quota.is_over_quota(caller, now);
                 self.limit.record_served(ahead, now + elapsed);
                 self.queue.record(seconds, ahead, now);
             }
@@ -114,7 +115,10 @@ impl LoadEstimator {
     }
 
     /// Records that a call failed after a successful response head.
-    pub fn record_late_failure(&mut self) {
+    pub fn record_late_failure(&mut self, caller: u64, outcome: CallOutcome, now: Instant) {
+        if outcome == CallOutcome::Throttled && self.quota.explains(caller, now) {
+            return;
+        }
         self.failures.failures = (self.failures.failures + 1.0).min(self.failures.calls);
     }
 
@@ -139,6 +143,30 @@ impl LoadEstimator {
             calls: (self.failures.calls + 0.5) as u8,
             is_explained: false,
             has_local_callers: self.local_callers_until > Some(now),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use CallOutcome::{Succeeded, Throttled};
+
+    #[test]
+    fn rejections_in_trailers_are_failures_unless_only_one_caller_gets_them() {
+        for is_quota in [true, false] {
+            let now = Instant::now();
+            let mut estimator = LoadEstimator::default();
+            let mut report = LoadReport::default();
+            for caller in [1, 2].repeat(20) {
+                let call = estimator.begin();
+                report = estimator.finish(call, caller, Succeeded, Duration::ZERO, now);
+                if caller == 2 || !is_quota {
+                    estimator.record_late_failure(caller, Throttled, now);
+                }
+            }
+            assert_eq!(report.is_explained, is_quota);
+            assert_eq!(report.failures <= 1, is_quota, "{report:?}");
         }
     }
 }

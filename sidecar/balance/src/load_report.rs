@@ -25,7 +25,8 @@ pub struct LoadReport {
     pub(crate) failures: u8,
     pub(crate) calls: u8,
     /// This call was rejected because of `limit` or the caller's own quota, which is no fault.
-    pub(crate) is_explained: bool,
+    /// With a successful head: that quota would explain a rejection in the trailers.
+    pub is_explained: bool,
     /// The endpoint has callers in its own cluster.
     pub(crate) has_local_callers: bool,
 }

@@ -156,9 +156,10 @@ pub(super) async fn serve_request(
     drop(response);
     if let Some(measured) = &measured
         && !outcome.is_error()
-        && access.http.as_ref().is_some_and(|http| http.outcome().is_error())
+        && let Some(http) = &access.http
+        && http.outcome().is_error()
     {
-        measured.record_late_failure();
+        measured.record_late_failure(http.outcome());
     }
     if let Some(sender) = used
         && !(is_logged_in && upstream.is_shared())

@@ -78,9 +78,9 @@ impl MeasuredRequest<'_> {
     }
 
     /// Records an error in the trailers of a successful head.
-    pub(super) fn record_late_failure(&self) {
+    pub(super) fn record_late_failure(&self, outcome: CallOutcome) {
         if let Some((_, estimator)) = self.load.estimators.lock().get_mut(self.index) {
-            estimator.record_late_failure();
+            estimator.record_late_failure(self.caller, outcome, Instant::now());
         }
     }
 }

@@ -48,6 +48,8 @@ pub(crate) struct EndpointPick {
     closed_early: AtomicBool,
     /// A failure has been recorded.
     failed: AtomicBool,
+    /// The load report has said that this caller exceeds a quota of its own.
+    is_over_quota: AtomicBool,
     /// The outcome so far; `None` while the call waits for a response.
     outcome: Mutex<Option<CallOutcome>>,
 }
@@ -75,6 +77,7 @@ impl EndpointPick {
             responded,
             closed_early,
             failed,
+            is_over_quota: AtomicBool::new(false),
             outcome: Mutex::new(None),
         })
     }
@@ -121,7 +124,7 @@ impl EndpointPick {
     }
 
     /// Replaces the outcome of the response head, if there was one.
-    pub(crate) fn set_outcome(&self, outcome: CallOutcome) {
+    fn set_outcome(&self, outcome: CallOutcome) {
         self.end_wait(outcome, None);
         *self.outcome.lock() = Some(outcome);
     }
@@ -140,7 +143,14 @@ impl EndpointPick {
         if self.choice.trial && may_be_endless {
             self.balancer.record_response(self.choice.key);
         }
+        self.is_over_quota.store(load.is_some_and(|load| load.is_explained), Relaxed);
         self.end_wait(outcome, load);
+    }
+
+    /// Records an error in the response's trailers.
+    pub(crate) fn record_late_error(&self, outcome: CallOutcome) {
+        let is_quota = outcome == CallOutcome::Throttled && self.is_over_quota.load(Relaxed);
+        self.set_outcome(if is_quota { CallOutcome::Refused } else { outcome });
     }
 
     /// Judges the endpoint by the outcome of the call. An error status does not eject it.
@@ -165,6 +175,14 @@ impl EndpointPick {
             Some(FailureReason::Mesh(_)) => {}
             _ if is_complete => self.balancer.record_response(self.choice.key),
             _ => {}
+        }
+    }
+
+    /// Records a timeout that may be a cancelled long poll. It only counts in a reported queue.
+    pub(crate) fn record_possible_long_poll(&self) {
+        self.end_wait(CallOutcome::Abandoned, None);
+        if self.balancer.is_queue_too_long(self.choice.key) {
+            self.record_outcome(Some(FailureReason::Mesh(ReasonCode::NoResponse)), false);
         }
     }
 
@@ -193,13 +211,26 @@ impl EndpointPick {
 
     /// Records an endpoint failure. Only the first call counts.
     pub(crate) fn record_failure(&self, fault: EndpointFault) {
-        if matches!(self.choice.key, PeerTarget::Endpoint(..)) && !self.failed.swap(true, Relaxed) {
+        if self.mark_failed() {
             if fault == EndpointFault::Hung {
                 self.end_wait(CallOutcome::Abandoned, None);
             }
             self.set_outcome(fault.outcome());
             self.balancer.record_failure(self.choice.key, fault, self.began);
         }
+    }
+
+    /// Counts an error status toward an ejection. The wait stays open for
+    /// [`record_head`](Self::record_head), which has the load report.
+    pub(crate) fn record_outlier_status(&self) {
+        if self.mark_failed() {
+            self.balancer.record_failure(self.choice.key, EndpointFault::Broken, self.began);
+        }
+    }
+
+    /// Returns whether this is the first failure, and of a known endpoint.
+    fn mark_failed(&self) -> bool {
+        matches!(self.choice.key, PeerTarget::Endpoint(..)) && !self.failed.swap(true, Relaxed)
     }
 
     /// Records the end of a relay, with its bytes to and from the mesh.
@@ -234,5 +265,81 @@ impl Drop for EndpointPick {
         self.end_wait(CallOutcome::Unknown, None);
         let outcome = self.outcome.get_mut().unwrap_or(CallOutcome::Unknown);
         self.balancer.release(&self.choice, outcome);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metrics::BalanceMetrics;
+    use CallOutcome::{Abandoned, Failed, Refused, Succeeded, Throttled};
+    use causeway_balance::{BalancerSettings, LocalityTier};
+    use causeway_model::{ClusterId, Locality, PortKey, WorkloadId};
+
+    fn balancer() -> Arc<PortBalancer> {
+        let service = "pay.shop".parse().unwrap();
+        let settings = BalancerSettings::default();
+        let metrics = BalanceMetrics::default();
+        Arc::new(PortBalancer::new(settings, 0.5, &service, PortKey::tcp(80), &metrics))
+    }
+
+    fn sent_call(balancer: &Arc<PortBalancer>) -> EndpointPick {
+        let place = Locality { region: "a".into(), zone: "b".into() };
+        let candidate = EndpointCandidate {
+            key: PeerTarget::Endpoint(ClusterId::new(1).unwrap(), WorkloadId(1)),
+            tier: LocalityTier::new(&place, &place, 0),
+            weight: 1,
+            healthy: true,
+            reachable: true,
+            connected: true,
+            tried: false,
+            takes_overflow: true,
+            evacuating: false,
+        };
+        let pick = EndpointPick::new(balancer, &[candidate], 0, ByteCounting::Live).unwrap();
+        pick.first_byte_sent();
+        pick
+    }
+
+    fn longest_queue() -> LoadReport {
+        LoadReport::decode(&[u8::MAX; LoadReport::LENGTH])
+    }
+
+    fn cancel_long_poll(balancer: &Arc<PortBalancer>) -> Option<CallOutcome> {
+        let mut pick = sent_call(balancer);
+        pick.record_possible_long_poll();
+        *pick.outcome.get_mut()
+    }
+
+    #[test]
+    fn a_possible_long_poll_is_a_failure_only_in_a_reported_queue() {
+        let balancer = balancer();
+        assert_eq!(cancel_long_poll(&balancer), Some(Abandoned));
+        assert_eq!(balancer.ejected(), 0);
+        sent_call(&balancer).record_head(Succeeded, Some(longest_queue()), false);
+        assert_eq!(cancel_long_poll(&balancer), Some(Failed));
+    }
+
+    #[test]
+    fn outlier_detection_keeps_the_load_report_of_an_error() {
+        let balancer = balancer();
+        let pick = sent_call(&balancer);
+        pick.record_outlier_status();
+        pick.record_head(Failed, Some(longest_queue()), false);
+        assert_eq!(cancel_long_poll(&balancer), Some(Failed), "the queue is known");
+    }
+
+    #[test]
+    fn the_callers_own_quota_in_trailers_is_no_failure() {
+        let cases =
+            [(true, Throttled, Refused), (false, Throttled, Throttled), (true, Failed, Failed)];
+        for (is_explained, error, expected) in cases {
+            let mut load = LoadReport::decode(&[0; LoadReport::LENGTH]);
+            load.is_explained = is_explained;
+            let mut pick = sent_call(&balancer());
+            pick.record_head(Succeeded, Some(load), false);
+            pick.record_late_error(error);
+            assert_eq!(*pick.outcome.get_mut(), Some(expected));
+        }
     }
 }

@@ -201,6 +201,11 @@ impl PortBalancer {
         self.balancer.lock().end_wait(choice, outcome, now - sent, load, now)
     }
 
+    /// See [`Balancer::is_queue_too_long`].
+    pub(super) fn is_queue_too_long(&self, target: PeerTarget) -> bool {
+        self.balancer.lock().is_queue_too_long(target)
+    }
+
     /// Whether `spill-in-flight` is set.
     pub(crate) fn has_in_flight_limit(&self) -> bool {
         self.settings.spill_in_flight.is_some()

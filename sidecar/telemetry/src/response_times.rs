@@ -28,8 +28,11 @@ pub(crate) struct ResponseTimes {
     count: u32,
     mean: Duration,
     longest_usual: Duration,
-    shortest: Option<Duration>,
+    /// The same of all.
+    total_count: u32,
+    total_mean: Duration,
     longest: Duration,
+    shortest: Option<Duration>,
     /// The number of responses in a row that took over twice the shortest time, plus [`SLACK`].
     slow_run: u32,
     /// The first review of the standing queue since its last timeout.
@@ -41,6 +44,9 @@ impl ResponseTimes {
         let shortest = self.shortest.unwrap_or(time).min(time);
         self.shortest = Some(shortest);
         self.longest = self.longest.max(time);
+        self.total_count = (self.total_count + 1).min(MEAN_OF);
+        self.total_mean =
+            self.total_mean - self.total_mean / self.total_count + time / self.total_count;
         if time > shortest * 2 + SLACK {
             self.slow_run = self.slow_run.saturating_add(1);
         } else {
@@ -89,6 +95,11 @@ impl ResponseTimes {
         // longest responses then arrive just before their callers' timeout.
         let longest = self.longest.saturating_sub(SLACK).max(DEFAULT_PATIENCE);
         usual.min(longest)
+    }
+
+    /// Whether a wait of `time` is usual, if the slow responses were long polls and not queued.
+    pub(crate) fn may_be_long_poll(self, time: Duration) -> bool {
+        self.is_known() && time < (self.total_mean * DUE_FACTOR).min(self.longest * 3 / 2) + SLACK
     }
 
     /// The age from which a waiting request is unlikely to be a long poll.

@@ -128,6 +128,16 @@ impl TrafficSink {
         failure
     }
 
+    /// Whether the caller of a recorded timeout may only have cancelled a long poll. Response times
+    /// alone cannot tell that from a queue.
+    pub fn may_be_long_poll(&self, record: &TrafficRecord<'_>) -> bool {
+        let Some(waited) = record.missing.and_then(|missing| missing.gave_up_after) else {
+            return false;
+        };
+        let mut tables = self.0.tables.lock();
+        tables.groups.of_call(record).is_some_and(|group| group.times.may_be_long_poll(waited))
+    }
+
     /// Like [`Self::record`], for a mirrored request. It only counts by caller and service.
     pub fn record_mirror(&self, record: &TrafficRecord<'_>) -> Option<FailureReason> {
         self.0.tables.lock().pairs.end(record);

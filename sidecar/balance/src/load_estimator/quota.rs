@@ -32,7 +32,14 @@ impl QuotaDetector {
         {
             self.other_throttled = Some(at);
         }
+        self.is_over_quota(caller, now)
+    }
+
+    /// Whether `caller` is being throttled while all others are served.
+    pub(super) fn is_over_quota(&self, caller: u64, now: Instant) -> bool {
         let is_recent = |at: Option<Instant>| at.is_some_and(|at| now < at + MEMORY);
-        is_recent(self.other_served) && !is_recent(self.other_throttled)
+        self.throttled.is_some_and(|(throttled, _)| throttled == caller)
+            && is_recent(self.other_served)
+            && !is_recent(self.other_throttled)
     }
 }

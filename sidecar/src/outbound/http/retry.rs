@@ -85,7 +85,7 @@ impl RoutedSender {
                     && detects_outliers
                     && head.status.is_server_error()
                 {
-                    pick.record_failure(EndpointFault::Broken);
+                    pick.record_outlier_status();
                 }
                 access.record_peer_response(head);
             }

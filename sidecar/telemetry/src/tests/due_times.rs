@@ -14,12 +14,16 @@ fn respond(sink: &TrafficSink, millis: impl IntoIterator<Item = u64>) {
     }
 }
 
-fn give_up(sink: &TrafficSink, millis: u64) -> ResponsibleParty {
-    let missing = Some(MissingResponse {
+fn missing_after(millis: u64) -> MissingResponse {
+    MissingResponse {
         failure: FailureReason::Mesh(ReasonCode::NoResponse),
         gave_up_after: Some(Duration::from_millis(millis)),
         is_expected: true,
-    });
+    }
+}
+
+fn give_up(sink: &TrafficSink, millis: u64) -> ResponsibleParty {
+    let missing = Some(missing_after(millis));
     sink.record(&TrafficRecord { missing, ..ExampleCall::new().request() }).unwrap().party()
 }
 
@@ -81,5 +85,17 @@ fn slower_responses_become_usual_only_without_timeouts() {
             sink.take_details(start + Duration::from_secs(60 * minute));
         }
         assert_eq!(give_up(&sink, 1000), expected);
+    }
+}
+
+#[test]
+fn a_timeout_may_be_a_long_poll_if_many_responses_took_as_long() {
+    for (polls, waited, expected) in [(100, 20_000, true), (100, 50_000, false), (0, 200, false)] {
+        let sink = TrafficSink::default();
+        respond(&sink, repeat_n(2, 100).chain(repeat_n(30_000, polls)));
+        assert_eq!(give_up(&sink, waited), Application);
+        let call = ExampleCall::new();
+        let record = TrafficRecord { missing: Some(missing_after(waited)), ..call.request() };
+        assert_eq!(sink.may_be_long_poll(&record), expected, "{polls} {waited}");
     }
 }
