@@ -4,6 +4,8 @@
 //! inbound proxy in memory, which connects to the servers. Access policies, retries and mirrors
 //! thus work as for other backends.
 
+mod joining_backends;
+
 use super::{ConnectionProxy, IngressListener};
 use crate::config::{IngressProtocol, IngressSettings};
 use crate::ingress::{AssignedConfiguration, HostTable, HostTarget, IngressLimits, IngressPort};
@@ -19,6 +21,7 @@ use causeway_runtime::{BindError, ReadyGuard, all_addresses, bind_tcp};
 use causeway_wire::Cid;
 use causeway_wire::telemetry::{SidecarProblem, bounded_text};
 use causeway_wire::view::{EndpointView, Offer, ServiceView};
+use joining_backends::JoiningBackends;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -64,6 +67,7 @@ impl AssignedIngress {
         let mut servers = ServersByPort::new();
         let mut errors = Vec::new();
         let mut defaults = Defaults::default();
+        let mut joining = JoiningBackends::default();
         updates.mark_changed();
         loop {
             let has_changed = timeout(CHECK_INTERVAL, updates.changed()).await.is_ok();
@@ -83,11 +87,14 @@ impl AssignedIngress {
             drop(timeout(CHECK_INTERVAL, self.policy.clone().wait_for(is_compiled)).await);
             servers.extend(outside.clone());
             (self.set_servers)(&servers);
+            joining.set_outside(outside.keys().map(|(service, _)| service.clone()).collect());
 
             let defaults_before =
                 std::mem::replace(&mut defaults, *self.control.defaults().borrow());
             if has_changed || defaults != defaults_before || !errors.is_empty() {
-                let subscribe = |to: &VipName| self.subscribe(to, &outside, defaults);
+                let subscribe = |to: &VipName| {
+                    joining.hold(&to.service, self.subscribe(to, &outside, defaults))
+                };
                 errors = self.open(&mut ports, config.compile(&name, &subscribe));
             }
             ready.take_if(|_| errors.is_empty());
