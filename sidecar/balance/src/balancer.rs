@@ -8,6 +8,7 @@ pub use overflow::OverflowCause;
 use crate::endpoint::{BestLatencies, EndpointStats};
 use crate::latency::LatencyEstimate;
 use crate::outlier_detection::{Ejection, EndpointFault};
+use crate::pace::pace;
 use crate::power_of_two::{EndpointCost, draw_pair};
 use crate::spillover::{Spillover, TierLoad};
 use crate::{BalancerSettings, CallOutcome, LoadReport, LocalityTier, WaitingCall};
@@ -29,6 +30,8 @@ const QUEUE_MEMORY_CALLS: f64 = 8.0;
 const QUEUE_MEMORY_SECONDS: (f64, f64) = (1.0, 20.0);
 /// A smaller difference between the shares of refused calls is ignored.
 const TOLERATED_REFUSALS: f64 = 0.1;
+/// A failure rate is similar to another from this share of it.
+const SIMILAR_FAILURES: f64 = 0.5;
 /// The weight of one call in the averages over recent calls.
 const INTERVAL_WEIGHT: f64 = 0.1;
 const OVERFLOW_WEIGHT: f64 = 0.02;
@@ -239,7 +242,9 @@ impl<K: Copy + Ord> Balancer<K> {
         let others: Vec<_> =
             eligible.overflow_targets(candidates, preferred).filter_map(alternative).collect();
         let (shortest, longest) = QUEUE_MEMORY_SECONDS;
-        let memory = (self.call_interval * QUEUE_MEMORY_CALLS).clamp(shortest, longest);
+        let pace = pace(from.load.report.baseline);
+        let memory =
+            (self.call_interval * QUEUE_MEMORY_CALLS).clamp(shortest * pace, longest * pace);
         CostComparison::new(from, &others, memory, now).decide(random)
     }
 
@@ -310,17 +315,27 @@ impl<K: Copy + Ord> Balancer<K> {
         now: Instant,
         random: f64,
     ) -> Option<Ejection> {
+        let is_left_to_overflow = match fault {
+            EndpointFault::Hung => self.endpoints.get(&key)?.load.is_queue_too_long,
+            EndpointFault::Broken => self.fails_elsewhere(self.endpoints.get(&key)?, now),
+            EndpointFault::Refused | EndpointFault::Unresponsive => false,
+        };
         let endpoint = self.endpoints.get_mut(&key)?;
-        // an ejection would move all calls instead of the excess, but nothing else moves a call
-        // with affinity
-        if fault == EndpointFault::Hung
-            && endpoint.load.is_queue_too_long
-            && endpoint.outlier.is_active()
-            && !endpoint.is_only_candidate
-        {
+        // an ejection would move all calls instead of those that gain, but nothing else moves a
+        // call with affinity
+        if is_left_to_overflow && endpoint.outlier.is_active() && !endpoint.is_only_candidate {
             return None;
         }
         endpoint.outlier.failed(fault, began, now, random, &self.settings)
+    }
+
+    /// Whether another tier fails like `endpoint`, and overflow can reach all that do not.
+    fn fails_elsewhere(&self, endpoint: &EndpointStats, now: Instant) -> bool {
+        let similar = endpoint.load.likely_failure_rate(now) * SIMILAR_FAILURES;
+        let fails = |other: &EndpointStats| other.load.likely_failure_rate(now) > similar;
+        let candidates = || self.endpoints.values().filter(|other| other.seen >= endpoint.seen);
+        candidates().any(|other| other.overflow_tier != endpoint.overflow_tier && fails(other))
+            && candidates().all(|other| other.overflow_tier.is_some() || fails(other))
     }
 
     /// Records that a call no longer waits for its response head or first byte, after `elapsed`.
@@ -346,7 +361,7 @@ impl<K: Copy + Ord> Balancer<K> {
     pub fn ended(&mut self, choice: &BalancerChoice<K>, outcome: CallOutcome, now: Instant) {
         let Some(endpoint) = self.endpoints.get_mut(&choice.key) else { return };
         if choice.trial && outcome == CallOutcome::Succeeded {
-            endpoint.load.forget_failures();
+            endpoint.load.end_outage();
         }
         endpoint.load.record_outcome(outcome, now);
         endpoint.in_flight = endpoint.in_flight.saturating_sub(1);
@@ -404,6 +419,8 @@ impl<K: Copy + Ord> Balancer<K> {
                 .or_insert_with(|| EndpointStats::new(now, others));
             endpoint.seen = now;
             endpoint.is_only_candidate = candidates.len() == 1;
+            endpoint.overflow_tier =
+                (candidate.takes_overflow && !candidate.tier.stale).then_some(candidate.tier);
         }
         if self.pruned_at.is_none_or(|at| now.saturating_duration_since(at) >= PRUNE_INTERVAL) {
             self.pruned_at = Some(now);

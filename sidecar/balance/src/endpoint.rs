@@ -1,9 +1,9 @@
 //! Per-endpoint load balancing statistics.
 
-use crate::BalancerSettings;
 use crate::endpoint_load::EndpointLoad;
 use crate::latency::LatencyEstimate;
 use crate::outlier_detection::OutlierDetector;
+use crate::{BalancerSettings, LocalityTier};
 use std::time::{Duration, Instant};
 
 /// The initial fraction of the weight during slow start.
@@ -35,6 +35,8 @@ pub(crate) struct EndpointStats {
     pub(crate) seen: Instant,
     /// Whether there was no other candidate then.
     pub(crate) is_only_candidate: bool,
+    /// Its tier then, unless it could take no overflow.
+    pub(crate) overflow_tier: Option<LocalityTier>,
 }
 
 impl EndpointStats {
@@ -51,6 +53,7 @@ impl EndpointStats {
             joined: others.then_some(now),
             seen: now,
             is_only_candidate: false,
+            overflow_tier: None,
         }
     }
 

@@ -25,6 +25,8 @@ pub(crate) struct EndpointLoad {
     /// Counts from the first refusal.
     refusals: Option<FailureRate>,
     successes_since_failure: Option<u32>,
+    /// One bit for each of the latest calls, set if it failed. The lowest is the newest.
+    history: u16,
 }
 
 impl EndpointLoad {
@@ -60,6 +62,7 @@ impl EndpointLoad {
         } else {
             self.report = self.own.finish(call, 0, outcome, elapsed, now);
         }
+        self.failures.baseline = self.report.baseline;
         self.reported_at = Some(now);
         self.own_at_report = self.own.waiting();
         match outcome {
@@ -77,9 +80,11 @@ impl EndpointLoad {
         }
         if outcome.is_error() {
             self.failures.record(true, now);
+            self.history = self.history << 1 | 1;
             self.successes_since_failure = Some(0);
         } else if outcome == CallOutcome::Succeeded {
             self.failures.record(false, now);
+            self.history <<= 1;
             self.successes_since_failure =
                 self.successes_since_failure.map(|count| count.saturating_add(1));
         }
@@ -91,9 +96,12 @@ impl EndpointLoad {
         (rate(self) - rate(other)).max(0.0)
     }
 
-    pub(crate) fn forget_failures(&mut self) {
-        self.failures = FailureRate::default();
-        self.successes_since_failure = None;
+    /// Forgets the failures if they were all in a row. Otherwise one success proves nothing.
+    pub(crate) fn end_outage(&mut self) {
+        if self.history.trailing_ones() == self.history.count_ones() {
+            self.failures = FailureRate::default();
+            self.successes_since_failure = None;
+        }
     }
 
     pub(crate) fn has_report(&self) -> bool {
@@ -146,6 +154,26 @@ impl EndpointLoad {
             failures: self.report.failures.into(),
             calls: self.report.calls.into(),
             updated: self.reported_at,
+            baseline: self.report.baseline,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use CallOutcome::{Failed, Succeeded};
+
+    #[test]
+    fn a_trial_does_not_erase_intermittent_failures() {
+        for (first, is_erased) in [(Succeeded, true), (Failed, false)] {
+            let now = Instant::now();
+            let mut load = EndpointLoad::default();
+            for outcome in [first, Succeeded, Failed, Failed, Failed] {
+                load.record_outcome(outcome, now);
+            }
+            load.end_outage();
+            assert_eq!(load.proven_failure_rate(now) == 0.0, is_erased);
         }
     }
 }

@@ -1,5 +1,6 @@
 //! The share of recent calls that failed.
 
+use crate::pace::pace;
 use std::time::Instant;
 
 /// The counts cover about this many calls, so that a new fault soon outweighs earlier successes.
@@ -15,6 +16,8 @@ pub(crate) struct FailureRate {
     pub(crate) failures: f64,
     pub(crate) calls: f64,
     pub(crate) updated: Option<Instant>,
+    /// The usual response time in seconds.
+    pub(crate) baseline: f64,
 }
 
 impl FailureRate {
@@ -25,13 +28,14 @@ impl FailureRate {
         self.updated = Some(now);
     }
 
-    /// The observed rate. It falls to 0 once less than a tenth of a call is left in the counts.
+    /// The observed rate. It falls to 0 once less than a tenth of a call is left in the counts,
+    /// and later if calls are slow.
     pub(crate) fn mean(&self, now: Instant) -> f64 {
         if self.failures == 0.0 {
             return 0.0;
         }
         let kept = self.decay(now);
-        self.failures * kept / (self.calls * kept).max(0.1)
+        self.failures * kept / (self.calls * kept).max(0.1 / pace(self.baseline))
     }
 
     /// The lower confidence bound. It falls to 0 as the counts age, so that an avoided endpoint is
@@ -47,6 +51,7 @@ impl FailureRate {
 
     fn decay(&self, now: Instant) -> f64 {
         let Some(updated) = self.updated else { return 0.0 };
-        (-now.saturating_duration_since(updated).as_secs_f64() / MEMORY).exp()
+        (-now.saturating_duration_since(updated).as_secs_f64() / (MEMORY * pace(self.baseline)))
+            .exp()
     }
 }

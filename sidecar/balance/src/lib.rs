@@ -29,6 +29,7 @@ mod latency;
 mod load_estimator;
 mod load_report;
 mod outlier_detection;
+mod pace;
 mod power_of_two;
 mod settings;
 mod spillover;

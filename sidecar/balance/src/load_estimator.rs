@@ -6,6 +6,7 @@ mod shed_limit;
 
 use crate::failure_rate::FailureRate;
 use crate::load_report::LoadReport;
+use crate::pace::pace;
 use queue::QueueDetector;
 use quota::QuotaDetector;
 use shed_limit::ShedLimit;
@@ -40,7 +41,7 @@ impl CallOutcome {
     }
 }
 
-/// A call that waits for its response head.
+/// A call that waits for its response.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct WaitingCall {
     /// The number of calls that were waiting when it arrived.
@@ -93,6 +94,7 @@ impl LoadEstimator {
                 is_explained = self.quota.is_over_quota(caller, now);
                 self.limit.record_served(ahead, now + elapsed);
                 self.queue.record(seconds, ahead, now);
+                self.failures.baseline = self.queue.baseline;
             }
             CallOutcome::Abandoned if seconds > self.queue.latency => {
                 self.queue.record(seconds, ahead, now);
@@ -122,6 +124,15 @@ impl LoadEstimator {
         self.failures.failures = (self.failures.failures + 1.0).min(self.failures.calls);
     }
 
+    /// The report for a successful head whose call keeps waiting for the start of the body.
+    pub fn early_report(&self, caller: u64, now: Instant) -> LoadReport {
+        LoadReport {
+            waiting: self.waiting.saturating_sub(1),
+            is_explained: self.quota.is_over_quota(caller, now),
+            ..self.report(now)
+        }
+    }
+
     /// Ends a wait without learning from it.
     pub(crate) fn cancel(&mut self) {
         self.waiting = self.waiting.saturating_sub(1);
@@ -138,7 +149,7 @@ impl LoadEstimator {
             latency: self.queue.latency,
             baseline: self.queue.baseline,
             delay_per_call: self.queue.delay_per_call(now),
-            limit: (self.limit.get(now) + 0.5) as u16,
+            limit: (self.limit.get(pace(self.queue.baseline), now) + 0.5) as u16,
             failures: (self.failures.failures + 0.5) as u8,
             calls: (self.failures.calls + 0.5) as u8,
             is_explained: false,

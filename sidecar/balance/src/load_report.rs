@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-/// Slower responses are taken for long polls. No reported time is longer.
-pub(crate) const MAX_LATENCY: Duration = Duration::from_secs(10);
+/// No reported time is longer.
+pub(crate) const MAX_LATENCY: Duration = Duration::from_secs(600);
 
 const IS_EXPLAINED: u8 = 1;
 const HAS_LOCAL_CALLERS: u8 = 2;
@@ -11,7 +11,7 @@ const HAS_LOCAL_CALLERS: u8 = 2;
 /// The load on one port of an endpoint, from all its callers. Times are in seconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct LoadReport {
-    /// Calls that wait for a response head.
+    /// Calls that wait for a response.
     pub(crate) waiting: u32,
     /// The recent time until a successful response; 0 if there was none.
     pub(crate) latency: f64,
@@ -96,7 +96,7 @@ mod tests {
         #[test]
         fn any_bytes_give_a_bounded_report(bytes: [u8; LoadReport::LENGTH]) {
             let report = LoadReport::decode(&bytes);
-            prop_assert!(report.latency.max(report.baseline).max(report.delay_per_call) <= 10.0);
+            prop_assert!(report.latency.max(report.baseline).max(report.delay_per_call) <= 600.0);
             prop_assert!(report.failures <= report.calls);
             prop_assert_eq!(LoadReport::decode(&report.encode()), report);
         }

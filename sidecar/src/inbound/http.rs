@@ -32,7 +32,7 @@ use bytes::Bytes;
 use causeway_balance::{CallOutcome, LoadReport};
 use causeway_http::{
     AppBody, AppHttpVersion, AppSender, InterimResponses, ReplayBody, RequestHead, ResponseHead,
-    SendRequestError, binds_connection,
+    SendRequestError, binds_connection, content_length,
 };
 use causeway_wire::data::REQUEST_ACCEPT_DELAY;
 use http::{HeaderMap, Request, Response, Version};
@@ -58,10 +58,12 @@ pub(super) trait Responder: Send {
     /// Sets the load report to send with the response, if this kind of caller can use one.
     fn set_load(&mut self, _load: LoadReport) {}
 
-    /// Sends the response to its end, and records how it ended.
+    /// Sends the response to its end, and records how it ended. Calls `on_frame` for each frame of
+    /// the body.
     fn send_response(
         &mut self,
         response: &mut Response<AppBody>,
+        on_frame: impl FnMut() + Send,
         access: &mut AccessLogEntry,
     ) -> impl Future<Output = ()> + Send;
 
@@ -133,15 +135,22 @@ pub(super) async fn serve_request(
     };
     drop(replay_interest);
     let outcome = status_outcome(Some(response.status().as_u16()), grpc_status(response.headers()));
-    if let Some(load) =
-        measured.as_mut().and_then(|measured| measured.finish(outcome, access.upload_time()))
-    {
+    let upload = access.upload_time();
+    let is_early = outcome == CallOutcome::Succeeded && may_precede_work(&response);
+    if let Some(load) = measured.as_mut().and_then(|measured| {
+        if is_early { measured.early_report() } else { measured.finish(outcome, upload) }
+    }) {
         responder.set_load(load);
     }
     admission.set_upload(sender.take_upload());
     let request = admission.request();
     let is_logged_in =
         binds_connection(&request.head.headers) || binds_connection(response.headers());
+    let end_wait = || {
+        if let Some(measured) = &mut measured {
+            measured.finish(outcome, upload);
+        }
+    };
     let used = tokio::select! {
         biased;
         refused = admission.revoked() => {
@@ -151,7 +160,7 @@ pub(super) async fn serve_request(
             }
             return Err(RequestFailure::Revoked(refused));
         }
-        used = relay_response(request, &mut response, sender, responder, access) => used,
+        used = relay_response(request, &mut response, sender, responder, end_wait, access) => used,
     };
     drop(response);
     if let Some(measured) = &measured
@@ -167,6 +176,11 @@ pub(super) async fn serve_request(
         upstream.release(sender).await;
     }
     Ok(())
+}
+
+/// Whether the application may have sent the head before doing the work.
+fn may_precede_work(response: &Response<AppBody>) -> bool {
+    !response.body().is_end_stream() && content_length(response.headers()).is_none()
 }
 
 /// Reports progress during a slow decision, which would otherwise end at the caller's connect
@@ -264,13 +278,16 @@ async fn relay_response(
     response: &mut Response<AppBody>,
     sender: AppSender,
     responder: &mut impl Responder,
+    mut end_wait: impl FnMut() + Send,
     access: &mut AccessLogEntry,
 ) -> Option<AppSender> {
     if request.may_switch_protocol() && ResponseHead::is_tunnel_of(response, &request.head.method) {
         tracing::debug!("switching protocols");
+        end_wait();
         Box::pin(responder.relay_tunnel(response, sender, access)).await;
         return None;
     }
-    responder.send_response(response, access).await;
+    responder.send_response(response, &mut end_wait, access).await;
+    end_wait();
     Some(sender)
 }

@@ -77,6 +77,13 @@ impl MeasuredRequest<'_> {
         Some(estimator.finish(waiting, self.caller, outcome, elapsed, now))
     }
 
+    /// The report for a successful head, if the wait lasts until the body begins.
+    pub(super) fn early_report(&self) -> Option<LoadReport> {
+        let estimators = self.load.estimators.lock();
+        let (_, estimator) = estimators.get(self.index)?;
+        Some(estimator.early_report(self.caller, Instant::now()))
+    }
+
     /// Records an error in the trailers of a successful head.
     pub(super) fn record_late_failure(&self, outcome: CallOutcome) {
         if let Some((_, estimator)) = self.load.estimators.lock().get_mut(self.index) {

@@ -7,6 +7,7 @@
 
 use crate::LocalityTier;
 use crate::endpoint_load::EndpointLoad;
+use crate::pace::pace;
 use std::time::Instant;
 
 /// A failure costs this many usual response times, and at least [`MIN_FAILURE_PENALTY`] seconds.
@@ -32,6 +33,11 @@ const LATENCY_MEMORY: f64 = 60.0;
 const SHED_MEMORY_RATIO: f64 = 10.0;
 /// A report that is this many seconds older than the newest of its tier says less than that one.
 const SUPERSEDED_AFTER: f64 = 1.0;
+/// The share of calls that expect an unknown place to be well. The others expect it to have the
+/// same problem as the preferred endpoint, and follow once it has proved better.
+const EXPLORING_SHARE: f64 = 0.1;
+/// They expect no more than this many usual response times there.
+const MAX_SHARED_SLOWDOWN: f64 = 15.0;
 
 /// Why a call did not go to the endpoint that locality and health prefer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -107,6 +113,7 @@ impl<'a> CostComparison<'a> {
     /// The cost of each other endpoint that may take the call.
     fn costs(&self, cause: OverflowCause, random: f64) -> Vec<(Alternative<'a>, f64)> {
         let mut costs = Vec::with_capacity(self.others.len());
+        let unknown = self.assumed_response_time(random);
         for tier in self.others.chunk_by(|one, next| one.tier == next.tier) {
             let newest = self.newest(tier);
             let assumed = self.assumed_failure_rate(tier);
@@ -114,7 +121,7 @@ impl<'a> CostComparison<'a> {
                 if cause == OverflowCause::Overloaded && self.is_reserved(other, random) {
                     continue;
                 }
-                let time = self.response_time(other, newest);
+                let time = self.response_time(other, newest, unknown);
                 let least = if other.load.has_report() { 0.0 } else { assumed };
                 let refused = other.load.added_refusals(self.preferred.load, self.now);
                 let failing =
@@ -134,20 +141,31 @@ impl<'a> CostComparison<'a> {
         newest.unwrap_or(self.preferred.load)
     }
 
-    /// The endpoints of a tier share their load, so the `newest` report stands in for old ones.
-    fn response_time(&self, other: &Alternative<'_>, newest: &EndpointLoad) -> f64 {
-        if !newest.has_report() {
+    /// The response time of a farther tier about which nothing is known.
+    fn assumed_response_time(&self, random: f64) -> f64 {
+        if random >= 1.0 - EXPLORING_SHARE {
             return self.floor;
+        }
+        let load = self.preferred.load;
+        let time = (load.waiting(1.0) + 1.0) * load.report.delay_per_call;
+        time.clamp(self.floor, self.floor * MAX_SHARED_SLOWDOWN)
+    }
+
+    /// The endpoints of a tier share their load, so the `newest` report stands in for old ones.
+    fn response_time(&self, other: &Alternative<'_>, newest: &EndpointLoad, unknown: f64) -> f64 {
+        if !newest.has_report() {
+            return unknown;
         }
         let estimate = |load: &EndpointLoad| {
             let queueing = self.queueing_cost(load);
             if other.tier <= self.preferred.tier {
                 return queueing;
             }
-            queueing.max(load.report.latency * (-load.age(self.now) / LATENCY_MEMORY).exp())
+            let known = (-load.age(self.now) / (LATENCY_MEMORY * pace(self.floor))).exp();
+            queueing.max(known * load.report.latency + (1.0 - known) * unknown)
         };
         let lag = other.load.age(self.now) - newest.age(self.now);
-        let weight = (-lag / SUPERSEDED_AFTER).exp();
+        let weight = (-lag / (SUPERSEDED_AFTER * pace(self.floor))).exp();
         weight * estimate(other.load) + (1.0 - weight) * estimate(newest)
     }
 

@@ -1,9 +1,11 @@
 //! Detects a standing queue in front of an application.
 //!
 //! As in CoDel (RFC 8289), a queue only counts if it delays every call for a whole interval. Bursts
-//! and long polls delay only some. Little's law then gives the delay per waiting call.
+//! and long polls delay only some. Calls that need almost no work, such as cache hits, may bypass
+//! it. Little's law then gives the delay per waiting call.
 
 use crate::load_report::MAX_LATENCY;
+use crate::pace::pace;
 use std::time::{Duration, Instant};
 
 /// A call is delayed if it takes this many times the baseline, plus [`NOISE`].
@@ -28,6 +30,14 @@ const BASELINE_SECONDS: f64 = 60.0;
 const MAX_SAMPLE_RATIO: f64 = 3.0;
 /// A long poll takes at least this many times the baseline.
 const LONG_POLL_RATIO: f64 = 10.0;
+/// From this many seconds, it is one even if no other call has overtaken it.
+const LONG_POLL_SECONDS: f64 = 10.0;
+/// A call that takes less than this share of the baseline says nothing about the queue.
+const BYPASS_SHARE: f64 = 0.25;
+/// The baseline is learned again once such calls exceed their allowance by [`MAX_BYPASSED`]. The
+/// allowance is smaller for a slow baseline, which may come from long polls.
+const BYPASSED_PER_CALL: f64 = 16.0;
+const MAX_BYPASSED: f64 = 100.0;
 /// The baseline ignores growing concurrency after this many calls in a row above it.
 const MAX_ABOVE_BASELINE: u32 = 4;
 
@@ -41,6 +51,10 @@ pub(super) struct QueueDetector {
     baseline_ahead: f64,
     baseline_samples: f64,
     above_baseline: u32,
+    /// Calls that have bypassed the queue, beyond the allowance.
+    bypassed: f64,
+    /// When the newest of the recorded calls arrived.
+    latest_arrival: Option<Instant>,
     /// Delayed calls in a row, and when the first of them ended.
     delayed: Option<(u32, Instant)>,
     standing_until: Option<Instant>,
@@ -53,15 +67,24 @@ impl QueueDetector {
     /// Records a call that took `latency` and had `ahead` calls before it.
     pub(super) fn record(&mut self, latency: f64, ahead: f64, now: Instant) {
         if self.is_long_poll(latency, now) {
+            if let Some((count, _)) = &mut self.delayed {
+                *count = 0;
+            }
             return;
         }
+        if self.baseline_samples >= RECENT_CALLS && latency < self.baseline * BYPASS_SHARE {
+            return self.record_bypass(latency, ahead, now);
+        }
+        self.bypassed = (self.bypassed - BYPASSED_PER_CALL / pace(self.baseline)).max(0.0);
+        self.latest_arrival =
+            self.latest_arrival.max(now.checked_sub(Duration::from_secs_f64(latency)));
         let latency = latency.min(MAX_LATENCY.as_secs_f64());
         let Some(updated) = self.updated.replace(now) else {
             self.latency = latency;
             self.ahead = ahead;
             return self.update_baseline(latency, ahead, 0.0);
         };
-        let gap = now.saturating_duration_since(updated).as_secs_f64();
+        let gap = now.saturating_duration_since(updated).as_secs_f64() / pace(self.baseline);
         let weight = (gap / RECENT_SECONDS).clamp(1.0 / RECENT_CALLS, 1.0);
         let sample = latency.min(self.latency * MAX_SAMPLE_RATIO + NOISE);
         self.latency += (sample - self.latency) * weight;
@@ -81,20 +104,30 @@ impl QueueDetector {
         if self.is_standing(now) { self.latency / (self.ahead + 1.0) } else { 0.0 }
     }
 
-    /// A slow call that was already waiting while others had no delay was not in a queue.
-    fn is_long_poll(&self, latency: f64, now: Instant) -> bool {
-        if latency >= MAX_LATENCY.as_secs_f64() && !self.is_standing(now) {
-            return true;
+    fn record_bypass(&mut self, latency: f64, ahead: f64, now: Instant) {
+        self.bypassed += 1.0;
+        if self.bypassed >= MAX_BYPASSED {
+            *self = Self::default();
+            self.record(latency, ahead, now);
         }
+    }
+
+    /// A slow call was not in a queue if others had no delay meanwhile, or have overtaken it by far.
+    fn is_long_poll(&self, latency: f64, now: Instant) -> bool {
+        let is_very_slow =
+            latency >= LONG_POLL_SECONDS && self.updated.is_some() && !self.is_standing(now);
+        let is_much_later = |at| now.saturating_duration_since(at).as_secs_f64() < latency / 2.0;
         let was_waiting = |at| now.saturating_duration_since(at).as_secs_f64() < latency;
         latency > self.baseline * LONG_POLL_RATIO + INTERVAL.as_secs_f64()
-            && self.undelayed_at.is_some_and(was_waiting)
+            && (is_very_slow
+                || self.latest_arrival.is_some_and(is_much_later)
+                || self.undelayed_at.is_some_and(was_waiting))
     }
 
     fn is_standing(&self, now: Instant) -> bool {
         let Some(until) = self.standing_until else { return false };
         let is_busy = self.ahead >= self.baseline_ahead + MIN_LENGTH;
-        now < until || is_busy && now < until + BUSY_HOLD
+        now < until || is_busy && now < until + BUSY_HOLD.mul_f64(pace(self.baseline))
     }
 
     fn update_baseline(&mut self, latency: f64, ahead: f64, gap: f64) {
@@ -121,7 +154,8 @@ impl QueueDetector {
             && ahead >= self.baseline_ahead + MIN_LENGTH;
         let continues = self.is_standing(now) && self.latency > target;
         if begins || continues {
-            self.standing_until = Some(now + HOLD + Duration::from_secs_f64(latency));
+            self.standing_until =
+                Some(now + HOLD.mul_f64(pace(self.baseline)) + Duration::from_secs_f64(latency));
         }
     }
 }
@@ -129,6 +163,16 @@ impl QueueDetector {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_baseline_from_long_polls_is_replaced() {
+        let mut queue = QueueDetector::default();
+        let now = Instant::now();
+        for latency in [[30.0; 4], [30.0, 0.01, 0.01, 0.01]] {
+            latency.repeat(50).into_iter().for_each(|latency| queue.record(latency, 1.0, now));
+        }
+        assert!(queue.baseline < 0.02, "{queue:?}");
+    }
 
     #[test]
     fn slow_calls_are_a_queue_unless_later_ones_have_overtaken_them() {

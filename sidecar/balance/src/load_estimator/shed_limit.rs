@@ -54,9 +54,9 @@ impl ShedLimit {
     }
 
     /// The limit, or 0 if none is known.
-    pub(super) fn get(&self, now: Instant) -> f64 {
+    pub(super) fn get(&self, pace: f64, now: Instant) -> f64 {
         let Some(rejected_at) = self.rejected_at else { return 0.0 };
-        let age = now.saturating_duration_since(rejected_at);
+        let age = now.saturating_duration_since(rejected_at).div_f64(pace);
         if self.rejections < MIN_REJECTIONS || age > LIFETIME {
             return 0.0;
         }

@@ -8,7 +8,8 @@ mod single_client;
 
 use engine::{Policy, simulate};
 use measures::{Timeline, best_assignment};
-use scenario::{INCIDENT, SECONDS, SITUATIONS, Scenario, Situation};
+use scenario::{INCIDENT, SECONDS, SITUATIONS, Scenario, Situation, VARIANTS};
+use std::fmt::Debug;
 use std::ops::Range;
 
 /// The part of the incident in which every client has had time to notice it.
@@ -39,8 +40,6 @@ impl Summary {
 
     fn is_acceptable(&self, scenario: &Scenario) -> bool {
         let max_moved = match scenario.situation {
-            // resets eject endpoints, wherever they happen
-            Situation::CommonError if scenario.error.is_none() => 100.0,
             // bursts reach the limits of small servers
             Situation::Calm | Situation::LongPolls | Situation::Quota
                 if scenario.servers.iter().any(|server| server.limit < 20) =>
@@ -56,17 +55,20 @@ impl Summary {
     }
 }
 
-fn print_table(results: &[(Situation, Summary)]) {
-    println!("mean/worst points: below random, below best, moved in excess, oscillation");
-    for situation in SITUATIONS {
+fn print_rows<G: Debug + PartialEq>(
+    results: &[(Scenario, Summary)],
+    groups: &[G],
+    group_of: fn(&Scenario) -> G,
+) {
+    for group in groups {
         let column = |value: fn(&Summary) -> f64| {
-            let matching = results.iter().filter(|(of, _)| *of == situation);
+            let matching = results.iter().filter(|(of, _)| group_of(of) == *group);
             let values: Vec<f64> = matching.map(|(_, summary)| value(summary)).collect();
             let mean = values.iter().sum::<f64>() / values.len() as f64;
             format!("{mean:7.2}/{:<6.2}", values.into_iter().fold(f64::NAN, f64::max))
         };
         println!(
-            "{} {} {} {} {situation:?}",
+            "{} {} {} {} {group:?}",
             column(|summary| summary.below_random),
             column(|summary| summary.below_best),
             column(|summary| summary.excess_moved),
@@ -95,8 +97,10 @@ fn success_matches_a_random_choice_and_traffic_is_steady() {
         if !summary.is_acceptable(&scenario) {
             failed.push(seed);
         }
-        results.push((scenario.situation, summary));
+        results.push((scenario, summary));
     }
-    print_table(&results);
+    println!("mean/worst points: below random, below best, moved in excess, oscillation");
+    print_rows(&results, &SITUATIONS, |scenario| scenario.situation);
+    print_rows(&results, &VARIANTS, |scenario| scenario.variant);
     assert!(failed.is_empty(), "seeds {failed:?}");
 }

@@ -46,6 +46,7 @@ impl Responder for PlaintextResponder {
     async fn send_response(
         &mut self,
         response: &mut Response<AppBody>,
+        mut on_frame: impl FnMut() + Send,
         access: &mut AccessLogEntry,
     ) {
         if response.body().is_end_stream() {
@@ -61,6 +62,7 @@ impl Responder for PlaintextResponder {
         self.send_head(response, relayed.boxed(), access);
         while let Ok(slot) = pieces.reserve().await {
             let piece = read_piece(response.body_mut(), access).await;
+            on_frame();
             let is_last = piece.is_last;
             slot.send(piece);
             if is_last {

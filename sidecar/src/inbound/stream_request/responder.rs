@@ -61,6 +61,7 @@ impl Responder for StreamResponder<'_> {
     async fn send_response(
         &mut self,
         response: &mut Response<AppBody>,
+        mut on_frame: impl FnMut() + Send,
         access: &mut AccessLogEntry,
     ) {
         let mut head = ResponseHead::of(response);
@@ -81,6 +82,7 @@ impl Responder for StreamResponder<'_> {
         frames.push(head);
         let mut status = None;
         let mut body = access.watch_download(response.body_mut()).map_frame(|frame| {
+            on_frame();
             status = frame.trailers_ref().and_then(grpc_status);
             frame
         });

@@ -1,7 +1,7 @@
 //! Runs a scenario as discrete events. Times are in seconds.
 
 use super::measures::Timeline;
-use super::scenario::{INCIDENT, REMOTE_ZONE, Scenario, Situation};
+use super::scenario::{INCIDENT, REMOTE_ZONE, Scenario, Situation, Variant};
 use crate::world::{REMOTE, Random, ZONE};
 use causeway_balance::{
     Balancer, BalancerChoice, BalancerSettings, CallOutcome, EndpointCandidate, EndpointFault,
@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 /// Callers give up after this long, except in long polls. The server still does the work.
 const TIMEOUT: f64 = 2.0;
+const AT_ONCE: f64 = 0.0005;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Policy {
@@ -27,6 +28,7 @@ enum Event {
     Arrive(usize),
     Respond(usize),
     Receive(usize),
+    End(usize),
 }
 
 struct Call {
@@ -39,12 +41,25 @@ struct Call {
     /// `None` for a reset.
     outcome: Option<CallOutcome>,
     report: Option<LoadReport>,
+    /// The time from an early response head to the end.
+    body: Option<f64>,
+}
+
+impl Call {
+    fn head(&self) -> CallOutcome {
+        if self.body.is_some() {
+            return CallOutcome::Succeeded;
+        }
+        self.outcome.unwrap_or(CallOutcome::Failed)
+    }
 }
 
 /// The heaps hold the bits of times, which have the same order as the times.
 struct Server {
     workers_free_at: BinaryHeap<Reverse<u64>>,
     calls_done_at: BinaryHeap<Reverse<u64>>,
+    /// When the token bucket is full again.
+    refilled_at: f64,
     estimator: LoadEstimator,
 }
 
@@ -75,6 +90,7 @@ pub(super) fn simulate(scenario: &Scenario, policy: Policy) -> Timeline {
             Event::Arrive(call) => engine.arrive(call),
             Event::Respond(call) => engine.respond(call),
             Event::Receive(call) => engine.receive(call),
+            Event::End(call) => engine.end(call),
         }
     }
     engine.timeline
@@ -111,6 +127,7 @@ impl<'a> Engine<'a> {
         let servers = scenario.servers.iter().map(|spec| Server {
             workers_free_at: vec![Reverse(0); spec.workers].into(),
             calls_done_at: BinaryHeap::new(),
+            refilled_at: 0.0,
             estimator: LoadEstimator::default(),
         });
         Self {
@@ -130,7 +147,7 @@ impl<'a> Engine<'a> {
     }
 
     fn now(&self) -> Instant {
-        self.epoch + Duration::from_secs_f64(self.time)
+        self.epoch + self.scenario.duration(self.time)
     }
 
     fn schedule(&mut self, delay: f64, event: Event) {
@@ -171,6 +188,7 @@ impl<'a> Engine<'a> {
             waiting: None,
             outcome: None,
             report: None,
+            body: None,
         });
     }
 
@@ -188,12 +206,17 @@ impl<'a> Engine<'a> {
         self.calls[index].waiting = Some(estimator.begin());
         let round_trip = Duration::from_secs_f64(2.0 * self.calls[index].one_way);
         self.balancers[client].accepted(server, round_trip, now);
+        if self.scenario.variant == Variant::EarlyHead && delay > AT_ONCE {
+            self.calls[index].body = Some(delay - AT_ONCE);
+            self.calls[index].report =
+                Some(self.servers[server].estimator.early_report(client as u64, now));
+            self.schedule(AT_ONCE + self.calls[index].one_way, Event::Receive(index));
+        }
         self.schedule(delay, Event::Respond(index));
     }
 
     /// What the application does with a call, and how long that takes.
     fn serve(&mut self, client: usize, server: usize) -> (Option<CallOutcome>, f64) {
-        const AT_ONCE: f64 = 0.0005;
         let scenario = self.scenario;
         let spec = &scenario.servers[server];
         let mut work =
@@ -212,14 +235,29 @@ impl<'a> Engine<'a> {
             work *= spec.slowdown;
             database = scenario.database * self.random.between(0.5, 1.5);
         }
+        if scenario.cache_hits > 0.0 && self.random.unit() < scenario.cache_hits {
+            return (Some(CallOutcome::Succeeded), AT_ONCE);
+        }
         let server = &mut self.servers[server];
+        if scenario.variant == Variant::ShedsByRate {
+            if server.refilled_at > self.time + 0.2 {
+                return (Some(CallOutcome::Throttled), AT_ONCE);
+            }
+            server.refilled_at =
+                server.refilled_at.max(self.time) + 1.0 / (0.9 * scenario.capacity_of(spec));
+        }
         while server.calls_done_at.peek().is_some_and(|done| done.0 <= self.time.to_bits()) {
             server.calls_done_at.pop();
         }
         if server.calls_done_at.len() >= spec.limit {
             return (Some(CallOutcome::Unavailable), AT_ONCE);
         }
-        let free_at = server.workers_free_at.pop().map_or(0.0, |free| f64::from_bits(free.0));
+        let free_at = server.workers_free_at.peek().map_or(0.0, |free| f64::from_bits(free.0));
+        let patience = 4.0 * scenario.work;
+        if scenario.variant == Variant::ShedsAfterWait && free_at > self.time + patience {
+            return (Some(CallOutcome::Unavailable), patience);
+        }
+        server.workers_free_at.pop();
         let done = free_at.max(self.time) + work;
         server.workers_free_at.push(Reverse(done.to_bits()));
         server.calls_done_at.push(Reverse(done.to_bits()));
@@ -244,11 +282,14 @@ impl<'a> Engine<'a> {
         let now = self.now();
         let call = &mut self.calls[index];
         let Some(waiting) = call.waiting else { return };
-        let elapsed = Duration::from_secs_f64((self.time - call.began - call.one_way).max(0.0));
+        let elapsed = self.scenario.duration((self.time - call.began - call.one_way).max(0.0));
         let outcome = call.outcome.unwrap_or(CallOutcome::Failed);
         let estimator = &mut self.servers[call.server].estimator;
         let report = estimator.finish(waiting, call.client as u64, outcome, elapsed, now);
-        if self.scenario.has_reports && !matches!(call.outcome, None | Some(CallOutcome::Abandoned))
+        if call.body.is_some() {
+            return;
+        }
+        if self.scenario.has_reports && call.outcome.is_some() && outcome != CallOutcome::Abandoned
         {
             call.report = Some(LoadReport::decode(&report.encode()));
         }
@@ -262,10 +303,14 @@ impl<'a> Engine<'a> {
         let call = &self.calls[index];
         let Some(choice) = &call.choice else { return };
         let balancer = &mut self.balancers[call.client];
-        let elapsed = Duration::from_secs_f64(self.time - call.began);
-        let began = self.epoch + Duration::from_secs_f64(call.began);
-        let head = call.outcome.unwrap_or(CallOutcome::Failed);
+        let elapsed = self.scenario.duration(self.time - call.began);
+        let began = self.epoch + self.scenario.duration(call.began);
+        let head = call.head();
         let mut outcome = balancer.end_wait(choice, head, elapsed, call.report, now);
+        if let Some(body) = call.body {
+            balancer.answered(choice.key, now);
+            return self.schedule(body, Event::End(index));
+        }
         let random = self.random.unit();
         match call.outcome {
             None => {
@@ -279,5 +324,13 @@ impl<'a> Engine<'a> {
             Some(_) => balancer.answered(choice.key, now),
         }
         balancer.ended(choice, outcome, now);
+    }
+
+    /// Ends a call that had an early head.
+    fn end(&mut self, index: usize) {
+        let now = self.now();
+        let call = &self.calls[index];
+        let Some(choice) = &call.choice else { return };
+        self.balancers[call.client].ended(choice, call.head(), now);
     }
 }

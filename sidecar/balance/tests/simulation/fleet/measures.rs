@@ -88,7 +88,7 @@ pub(super) fn best_assignment(scenario: &Scenario) -> BestAssignment {
     }
     let mut succeeded = 0.0;
     for server in &servers {
-        let capacity = server.workers as f64 / scenario.work / server.slowdown;
+        let capacity = scenario.capacity_of(server) / server.slowdown;
         let assigned = capacity.min(unassigned);
         unassigned -= assigned;
         succeeded += assigned * (1.0 - server.failing);

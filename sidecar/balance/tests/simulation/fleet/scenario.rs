@@ -4,6 +4,7 @@ use crate::world::Random;
 use causeway_balance::CallOutcome;
 use std::fmt;
 use std::ops::Range;
+use std::time::Duration;
 
 pub(super) const SECONDS: usize = 60;
 pub(super) const INCIDENT: Range<usize> = 10..50;
@@ -39,6 +40,36 @@ pub(super) const SITUATIONS: [Situation; 10] = [
     Situation::Quota,
 ];
 
+/// What makes the load of a service harder to see.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Variant {
+    Plain,
+    /// Further calls need no worker.
+    CacheHits,
+    /// The response head is sent before the call waits for a worker.
+    EarlyHead,
+    /// A call takes 15 s, and all other times grow alike.
+    SlowResponses,
+    /// A token bucket admits 90% of the capacity.
+    ShedsByRate,
+    /// A call is rejected when it has waited for four times the usual work.
+    ShedsAfterWait,
+    NoReports,
+    /// Two calls can wait for a worker.
+    ShortQueue,
+}
+
+pub(super) const VARIANTS: [Variant; 8] = [
+    Variant::Plain,
+    Variant::CacheHits,
+    Variant::EarlyHead,
+    Variant::SlowResponses,
+    Variant::ShedsByRate,
+    Variant::ShedsAfterWait,
+    Variant::NoReports,
+    Variant::ShortQueue,
+];
+
 /// Workers behind a first-in, first-out queue.
 #[derive(Clone, Debug)]
 pub(super) struct ServerSpec {
@@ -69,6 +100,9 @@ pub(super) struct ClientSpec {
 pub(super) struct Scenario {
     pub(super) seed: u64,
     pub(super) situation: Situation,
+    pub(super) variant: Variant,
+    /// The share of calls that need no worker.
+    pub(super) cache_hits: f64,
     pub(super) seconds: usize,
     pub(super) servers: Vec<ServerSpec>,
     pub(super) clients: Vec<ClientSpec>,
@@ -88,6 +122,8 @@ impl Scenario {
         Self {
             seed,
             situation,
+            variant: Variant::Plain,
+            cache_hits: 0.0,
             seconds: SECONDS,
             servers: Vec::new(),
             clients: Vec::new(),
@@ -103,6 +139,11 @@ impl Scenario {
     pub(super) fn generate(seed: u64) -> Self {
         let mut random = Random::new(seed);
         let mut scenario = Self::new(seed, SITUATIONS[seed as usize % SITUATIONS.len()]);
+        scenario.variant = VARIANTS[seed as usize / SITUATIONS.len() % VARIANTS.len()];
+        scenario.has_reports = scenario.variant != Variant::NoReports;
+        if scenario.variant == Variant::CacheHits {
+            scenario.cache_hits = random.between(0.2, 0.7);
+        }
         scenario.work = random.between(0.01, 0.1);
         scenario.variation = random.unit();
         let errors = [CallOutcome::Failed, CallOutcome::Unavailable, CallOutcome::Throttled];
@@ -115,7 +156,11 @@ impl Scenario {
             for _ in 0..count {
                 let capacity = capacity / count as f64 * random.between(0.8, 1.2);
                 let workers = ((capacity * scenario.work) as usize).max(3);
-                let limit = workers.saturating_mul(limit_per_worker);
+                let limit = match scenario.variant {
+                    Variant::ShortQueue => workers + 2,
+                    Variant::ShedsByRate | Variant::ShedsAfterWait => usize::MAX,
+                    _ => workers.saturating_mul(limit_per_worker),
+                };
                 scenario.servers.push(ServerSpec { limit, ..ServerSpec::new(zone, workers) });
             }
             let utilization = if zone == REMOTE_ZONE { 0.1 } else { random.between(0.3, 0.5) };
@@ -123,6 +168,12 @@ impl Scenario {
         }
         scenario.add_incident(&mut random);
         scenario
+    }
+
+    /// How long simulated `seconds` are for the balancers and estimators.
+    pub(super) fn duration(&self, seconds: f64) -> Duration {
+        let scale = if self.variant == Variant::SlowResponses { 15.0 / self.work } else { 1.0 };
+        Duration::from_secs_f64(seconds * scale)
     }
 
     /// The busiest client calls about 20 times as often as the quietest.
@@ -164,14 +215,19 @@ impl Scenario {
 
     fn capacity(&self, zones: &Range<usize>) -> f64 {
         let servers = self.servers.iter().filter(|server| zones.contains(&server.zone));
-        servers.map(|server| server.workers as f64 / self.work).sum()
+        servers.map(|server| self.capacity_of(server)).sum()
+    }
+
+    /// In calls per second, outside the incident.
+    pub(super) fn capacity_of(&self, server: &ServerSpec) -> f64 {
+        server.workers as f64 / self.work / (1.0 - self.cache_hits)
     }
 }
 
 impl fmt::Display for Scenario {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { seed, situation, work, error, .. } = self;
-        write!(f, "seed {seed}, {situation:?}, {work:.3} s, {error:?}, zone:workers")?;
+        let Self { seed, situation, variant, work, error, .. } = self;
+        write!(f, "seed {seed}, {situation:?}, {variant:?}, {work:.3} s, {error:?}, zone:workers")?;
         for server in &self.servers {
             write!(f, " {}:{}", server.zone, server.workers)?;
         }

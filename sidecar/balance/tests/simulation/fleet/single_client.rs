@@ -1,7 +1,9 @@
 //! Fixed scenarios with one busy client per zone, with and without load reports.
 
 use super::engine::{Policy, simulate};
-use super::scenario::{ClientSpec, INCIDENT, REMOTE_ZONE, Scenario, ServerSpec, Situation};
+use super::scenario::{
+    ClientSpec, INCIDENT, REMOTE_ZONE, Scenario, ServerSpec, Situation, VARIANTS, Variant,
+};
 use causeway_balance::CallOutcome;
 use std::ops::Range;
 
@@ -55,6 +57,32 @@ fn only_the_excess_leaves_and_it_returns() {
 }
 
 #[test]
+fn any_kind_of_queue_survives_twice_its_capacity() {
+    for variant in VARIANTS.into_iter().filter(|variant| *variant != Variant::ShedsByRate) {
+        for seed in 0..SEEDS {
+            let cache_hits =
+                if variant == Variant::CacheHits { 0.3 + 0.1 * seed as f64 } else { 0.0 };
+            let mut scenario = Scenario {
+                variant,
+                cache_hits,
+                variation: 0.4,
+                has_reports: variant != Variant::NoReports,
+                ..scenario(seed, &[0, 3, 3, 3], 120.0 / (1.0 - cache_hits))
+            };
+            if variant == Variant::ShortQueue {
+                scenario.servers.iter_mut().for_each(|server| server.limit = 5);
+            }
+            let run = simulate(&scenario, Policy::Balanced);
+            let random = simulate(&scenario, Policy::Random).total(AFTER_3_SECONDS);
+            assert!(
+                run.total(AFTER_3_SECONDS).success() > random.success() - 1.0,
+                "{scenario}: {run}"
+            );
+        }
+    }
+}
+
+#[test]
 fn a_region_serves_its_own_callers_first() {
     for limit in [15, usize::MAX] {
         for seed in 0..SEEDS {
@@ -74,6 +102,19 @@ fn a_region_serves_its_own_callers_first() {
 }
 
 #[test]
+fn a_slow_database_moves_few_calls_in_any_second() {
+    for seed in 0..SEEDS {
+        let mut scenario =
+            Scenario { database: 0.3, seconds: 16, ..scenario(seed, &[0, 1, 3], 100.0) };
+        scenario.servers.iter_mut().for_each(|server| server.workers = 100);
+        let run = simulate(&scenario, Policy::Balanced);
+        for second in INCIDENT.start..scenario.seconds {
+            assert!(run.total(second..second + 1).moved() < 20.0, "{scenario}: {run}");
+        }
+    }
+}
+
+#[test]
 fn problems_that_all_replicas_share_move_few_calls() {
     for (database, failing) in [(0.3, 0.0), (0.0, 0.1), (0.0, 0.5), (0.0, 1.0)] {
         for seed in 0..SEEDS {
@@ -82,8 +123,11 @@ fn problems_that_all_replicas_share_move_few_calls() {
                 server.workers = 100;
                 server.failing = failing;
             }
-            let run = simulate(&scenario, Policy::Balanced);
-            assert!(run.total(AFTER_3_SECONDS).moved() < 5.0, "{scenario}, {failing}: {run}");
+            for error in [Some(CallOutcome::Unavailable), Some(CallOutcome::Throttled), None] {
+                scenario.error = error;
+                let run = simulate(&scenario, Policy::Balanced);
+                assert!(run.total(AFTER_3_SECONDS).moved() < 5.0, "{scenario}, {failing}: {run}");
+            }
         }
     }
 }
