@@ -56,8 +56,6 @@ pub struct EndpointCandidate<K> {
     /// It may get calls because other endpoints are overloaded or answer with errors. If not, it
     /// only takes them from endpoints in its tier that have the same restriction.
     pub takes_overflow: bool,
-    /// It is being evacuated, so it only takes such calls from others that are.
-    pub evacuating: bool,
 }
 
 /// The selected endpoint.
@@ -557,7 +555,7 @@ mod tests {
                 let only = [
                     EndpointCandidate {
                         key: 1, tier, weight: 3, healthy, reachable, connected: true, tried: false,
-                        takes_overflow: true, evacuating: false
+                        takes_overflow: true
                     }
                 ];
                 long.track(&only, now);

@@ -178,11 +178,13 @@ impl EndpointPick {
         }
     }
 
-    /// Records a timeout that may be a cancelled long poll. It only counts in a reported queue.
+    /// Records a timeout that may be a cancelled long poll. It only counts in a reported queue,
+    /// and causes no ejection, which would move sessions with affinity.
     pub(crate) fn record_possible_long_poll(&self) {
         self.end_wait(CallOutcome::Abandoned, None);
         if self.balancer.is_queue_too_long(self.choice.key) {
-            self.record_outcome(Some(FailureReason::Mesh(ReasonCode::NoResponse)), false);
+            self.record_wait();
+            self.set_outcome(CallOutcome::Failed);
         }
     }
 
@@ -294,7 +296,6 @@ mod tests {
             connected: true,
             tried: false,
             takes_overflow: true,
-            evacuating: false,
         };
         let pick = EndpointPick::new(balancer, &[candidate], 0, ByteCounting::Live).unwrap();
         pick.first_byte_sent();
@@ -317,7 +318,10 @@ mod tests {
         assert_eq!(cancel_long_poll(&balancer), Some(Abandoned));
         assert_eq!(balancer.ejected(), 0);
         sent_call(&balancer).record_head(Succeeded, Some(longest_queue()), false);
-        assert_eq!(cancel_long_poll(&balancer), Some(Failed));
+        for _ in 0..5 {
+            assert_eq!(cancel_long_poll(&balancer), Some(Failed));
+        }
+        assert_eq!(balancer.ejected(), 0);
     }
 
     #[test]

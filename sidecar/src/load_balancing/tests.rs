@@ -38,7 +38,6 @@ fn line(balances: &LoadBalancers, port: u16, targets: &[PeerTarget]) -> Arc<Port
         connected: true,
         tried: false,
         takes_overflow: true,
-        evacuating: false,
     };
     let candidates: Vec<_> = targets.iter().map(candidate).collect();
     drop(EndpointPick::new(&line, &candidates, 0, ByteCounting::Live).unwrap());

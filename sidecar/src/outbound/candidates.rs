@@ -32,8 +32,6 @@ pub(crate) struct OfferCandidate<'a> {
     pub(crate) healthy: bool,
     /// See [`EvacuatedShares::avoidance`].
     pub(crate) avoidance: u8,
-    /// Whether any calls avoid it, even if this one does not.
-    pub(crate) is_evacuating: bool,
 }
 
 /// Selects this sidecar's subset of endpoints.
@@ -146,9 +144,6 @@ impl CandidateSelector {
         let whole = u8::from(offer.evacuated.avoids(None, draw));
         let avoidance =
             move |one: &EndpointView| offer.evacuated.avoidance(&one.locality.zone, draw);
-        let is_evacuating = move |one: &EndpointView| {
-            offer.evacuated.avoidance(&one.locality.zone, EvacuatedShares::FIRST_DRAW) > 0
-        };
         let known = !offer.endpoints.is_empty();
         let all = offer.healthy.saturating_mul(DEFAULT_WEIGHT);
         let handle = if offer.healthy > 0 { offer.handle } else { None };
@@ -161,7 +156,6 @@ impl CandidateSelector {
             healthy: true,
             // the gateway may pick any of its endpoints
             avoidance: offer.endpoints.iter().map(avoidance).fold(whole, u8::max),
-            is_evacuating: !offer.evacuated.is_empty(),
         });
         let not_draining =
             offer.endpoints.iter().filter(|endpoint| endpoint.health != Health::Draining);
@@ -173,7 +167,6 @@ impl CandidateSelector {
             tier: tier(&endpoint.locality),
             healthy: endpoint.health == Health::Healthy,
             avoidance: avoidance(endpoint),
-            is_evacuating: is_evacuating(endpoint),
         });
         endpoints.chain(any)
     }

@@ -275,9 +275,7 @@ impl EndpointPicker {
             reachable: !self.balancers.is_suspect(candidate.target.cluster()),
             connected: peer.is_some() || self.in_process(candidate.target).is_some(),
             tried: tried.contains(&candidate.target),
-            evacuating: candidate.is_evacuating,
-            takes_overflow: !candidate.is_evacuating
-                && rules.affinity_seconds == 0
+            takes_overflow: rules.affinity_seconds == 0
                 && nearest.is_none_or(|nearest| !candidate.offer.lacks_policies_of(nearest.offer))
                 && (may_leave_cluster || self.balancers.is_own(candidate.target.cluster())),
         };

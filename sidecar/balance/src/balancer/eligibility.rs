@@ -134,11 +134,7 @@ impl Eligibility {
             } else {
                 to.takes_overflow && !to.tier.stale && !to.tier.last_resort
             };
-            is_allowed
-                && (from.evacuating || !to.evacuating)
-                && *at != preferred
-                && self.available(*at)
-                && !to.tried
+            is_allowed && *at != preferred && self.available(*at) && !to.tried
         })
     }
 

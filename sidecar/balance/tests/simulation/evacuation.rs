@@ -15,7 +15,6 @@ fn remaining(percent: u64, distance: u8) -> u64 {
         connected: true,
         tried: false,
         takes_overflow: true,
-        evacuating: false,
     };
     let all = [candidate(0, 0), candidate(1, distance)];
     let mut balancer = Balancer::new(BalancerSettings::default(), 1.0);

@@ -16,7 +16,6 @@ const NEAR: EndpointCandidate<u8> = EndpointCandidate {
     connected: true,
     tried: false,
     takes_overflow: true,
-    evacuating: false,
 };
 const FAR: EndpointCandidate<u8> = EndpointCandidate { key: 1, tier: REMOTE, ..NEAR };
 
@@ -53,7 +52,6 @@ fn only_available_and_unrestricted_endpoints_get_overflow() {
     assert_eq!(causes, [Some(OverflowCause::Failing); 97]);
     for far in [
         EndpointCandidate { takes_overflow: false, ..FAR },
-        EndpointCandidate { evacuating: true, ..FAR },
         EndpointCandidate { healthy: false, ..FAR },
         EndpointCandidate { reachable: false, ..FAR },
         EndpointCandidate { tried: true, ..FAR },

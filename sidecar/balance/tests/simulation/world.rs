@@ -168,7 +168,6 @@ impl World {
             connected: true,
             tried: tried.contains(key),
             takes_overflow: true,
-            evacuating: false,
         };
         self.servers.iter().map(candidate).collect()
     }

@@ -110,7 +110,6 @@ fn candidates(scenario: &Scenario, from: usize) -> Vec<EndpointCandidate<usize>>
         connected: true,
         tried: false,
         takes_overflow: true,
-        evacuating: false,
     };
     (0..scenario.servers.len()).map(candidate).collect()
 }
