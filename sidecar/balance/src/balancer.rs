@@ -28,12 +28,13 @@ const UNKNOWN_LATENCY: f64 = 0.0;
 /// that calls rarely would otherwise have forgotten it by its next call.
 const QUEUE_MEMORY_CALLS: f64 = 8.0;
 const QUEUE_MEMORY_SECONDS: (f64, f64) = (1.0, 20.0);
-/// A smaller difference between the shares of refused calls is ignored.
-const TOLERATED_REFUSALS: f64 = 0.1;
 /// A failure rate is similar to another from this share of it.
 const SIMILAR_FAILURES: f64 = 0.5;
+/// While an endpoint is congested, hung ones get a trial within this many first ejection times.
+const CONGESTED_EJECTIONS: u32 = 8;
 /// The weight of one call in the averages over recent calls.
 const INTERVAL_WEIGHT: f64 = 0.1;
+const CLIENT_ERROR_WEIGHT: f64 = 0.05;
 const OVERFLOW_WEIGHT: f64 = 0.02;
 
 /// An endpoint that can be selected for a connection.
@@ -182,7 +183,7 @@ impl<K: Copy + Ord> Balancer<K> {
         let near = shares.first().copied().unwrap_or_default();
         let parts: Vec<(LocalityTier, f64)> =
             loads.iter().map(|load| load.tier).zip(shares).collect();
-        let (open, trial) = eligible.pool(candidates, &parts, random[0])?;
+        let (open, mut trial) = eligible.pool(candidates, &parts, random[0])?;
         let mut at = self.pick_of_two(candidates, &open, now, [random[1], random[2]])?;
         let preferred = candidates.get(at)?.tier;
         let mut overflow = None;
@@ -193,6 +194,7 @@ impl<K: Copy + Ord> Balancer<K> {
             let random = [random[1], random[2]].map(|value| (value * 65_536.0).fract());
             at =
                 self.pick_of_two(candidates, &prefer_connected(candidates, cheaper), now, random)?;
+            trial = eligible.is_due(at);
             overflow = (candidates.get(at)?.tier > preferred).then_some(cause);
         }
         self.overflowed += (f64::from(overflow.is_some()) - self.overflowed) * OVERFLOW_WEIGHT;
@@ -243,7 +245,7 @@ impl<K: Copy + Ord> Balancer<K> {
         let pace = pace(from.load.report.baseline);
         let memory =
             (self.call_interval * QUEUE_MEMORY_CALLS).clamp(shortest * pace, longest * pace);
-        CostComparison::new(from, &others, memory, now).decide(random)
+        CostComparison::new(from, &others, memory, self.call_interval, now).decide(random)
     }
 
     /// Fast path for a single healthy candidate whose tier already has all the load.
@@ -319,6 +321,9 @@ impl<K: Copy + Ord> Balancer<K> {
             EndpointFault::Refused | EndpointFault::Unresponsive => false,
         };
         let endpoint = self.endpoints.get_mut(&key)?;
+        if fault == EndpointFault::Hung {
+            endpoint.load.record_timeout(now.saturating_duration_since(began).as_secs_f64(), now);
+        }
         // an ejection would move all calls instead of those that gain, but nothing else moves a
         // call with affinity
         if is_left_to_overflow && endpoint.outlier.is_active() && !endpoint.is_only_candidate {
@@ -347,11 +352,27 @@ impl<K: Copy + Ord> Balancer<K> {
         now: Instant,
     ) -> CallOutcome {
         let Some(endpoint) = self.endpoints.get_mut(&choice.key) else { return outcome };
+        let is_client_error = outcome == CallOutcome::ClientError;
+        let outcome = if is_client_error { CallOutcome::Succeeded } else { outcome };
         // an error is not a fast response
         if outcome == CallOutcome::Succeeded {
+            endpoint.client_errors +=
+                (f64::from(is_client_error) - endpoint.client_errors) * CLIENT_ERROR_WEIGHT;
             endpoint.response.sample(elapsed, endpoint.best.response, now);
         }
-        endpoint.load.end_wait(choice.call, outcome, elapsed, report, now)
+        let outcome = endpoint.load.end_wait(choice.call, outcome, elapsed, report, now);
+        if endpoint.load.is_congested() {
+            // their capacity is needed, and they may have had a backlog only
+            let wait = if endpoint.load.is_queue_too_long {
+                self.settings.ejection
+            } else {
+                self.settings.ejection.saturating_mul(CONGESTED_EJECTIONS)
+            };
+            for other in self.endpoints.values_mut() {
+                other.outlier.shorten_if_hung(now + wait);
+            }
+        }
+        outcome
     }
 
     /// Records that a selected connection ended or was never established. A trial without a result
@@ -361,7 +382,7 @@ impl<K: Copy + Ord> Balancer<K> {
         if choice.trial && outcome == CallOutcome::Succeeded {
             endpoint.load.end_outage();
         }
-        endpoint.load.record_outcome(outcome, now);
+        endpoint.load.record_outcome(outcome, self.call_interval, now);
         endpoint.in_flight = endpoint.in_flight.saturating_sub(1);
         if choice.trial {
             endpoint.outlier.cancel_trial(now);
@@ -498,10 +519,10 @@ impl<K: Copy + Ord> Balancer<K> {
                 served: endpoint.served,
             })
         };
-        let load = |at: usize| Some(&self.endpoints.get(&open.get(at)?.1.key)?.load);
+        let stats = |at: usize| self.endpoints.get(&open.get(at)?.1.key);
         // an endpoint that refuses calls only seems idle
-        let is_second_better = cost(second)?.beats(&cost(first)?)
-            && load(second)?.added_refusals(load(first)?, now) < TOLERATED_REFUSALS;
+        let is_second_better =
+            cost(second)?.beats(&cost(first)?) && stats(second)?.answers_like(stats(first)?, now);
         let winner = if is_second_better { second } else { first };
         let (at, chosen) = *open.get(winner)?;
         self.endpoints.get_mut(&chosen.key)?.best = best;

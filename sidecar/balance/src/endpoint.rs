@@ -11,6 +11,10 @@ const SLOW_START_MIN_SHARE: f64 = 0.1;
 /// Maximum number of connections by which an endpoint may catch up on others. Enough to compensate
 /// for a brief slowdown, but small enough to avoid a burst.
 const MAX_CREDIT: f64 = 32.0;
+/// A smaller difference between the shares of refused calls is ignored.
+const TOLERATED_REFUSALS: f64 = 0.1;
+/// The same for client errors, which are more common.
+const TOLERATED_CLIENT_ERRORS: f64 = 0.25;
 
 /// The statistics of one endpoint.
 #[derive(Debug)]
@@ -26,6 +30,8 @@ pub(crate) struct EndpointStats {
     pub(crate) served: f64,
     pub(crate) outlier: OutlierDetector,
     pub(crate) load: EndpointLoad,
+    /// The share of recent successes that were client errors.
+    pub(crate) client_errors: f64,
     /// The best accept and response latencies of all candidates when it was last selected, in
     /// seconds.
     pub(crate) best: BestLatencies,
@@ -47,6 +53,7 @@ impl EndpointStats {
             response: LatencyEstimate::default(),
             in_flight: 0,
             served: 0.0,
+            client_errors: 0.0,
             outlier: OutlierDetector::default(),
             load: EndpointLoad::default(),
             best: BestLatencies::default(),
@@ -85,6 +92,12 @@ impl EndpointStats {
     /// The estimated total latency in seconds, given the best latencies of all candidates.
     pub(crate) fn latency(&self, best: BestLatencies, now: Instant) -> f64 {
         self.accept.estimate(best.accept, now) + self.response.estimate(best.response, now)
+    }
+
+    /// Whether it turns away no more calls than `other`, so that their speeds are comparable.
+    pub(crate) fn answers_like(&self, other: &Self, now: Instant) -> bool {
+        self.load.added_refusals(&other.load, now) < TOLERATED_REFUSALS
+            && self.client_errors - other.client_errors < TOLERATED_CLIENT_ERRORS
     }
 
     /// Whether it has no connections and has not been a candidate for `after`.

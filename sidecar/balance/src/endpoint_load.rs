@@ -8,6 +8,22 @@ use std::time::{Duration, Instant};
 const SAFE_UTILIZATION: f64 = 0.5;
 /// Reported failures concern other callers once this one has missed so many that were expected.
 const MAX_MISSED_FAILURES: f64 = 3.0;
+/// An assumed failure rate counts like this many results.
+const ASSUMED_CALLS: f64 = 10.0;
+/// Standard deviations between the count of failures and its lower bound.
+const CONFIDENCE: f64 = 1.5;
+/// Without reports, each caller pays for its own evidence. It needs less if responses also take
+/// [`SLOW_RATIO`] times as long as usual.
+const UNREPORTED_CONFIDENCE: f64 = 0.3;
+const SLOW_RATIO: f64 = 1.25;
+/// An endpoint that has been silent for this many timeouts is not merely overloaded.
+const MAX_BACKLOG: f64 = 20.0;
+/// A rare caller remembers failures for longer, up to this many seconds between its calls.
+const MAX_INTERVAL: f64 = 3.0;
+/// Failures are persistent if this many recent calls have failed, some of them long ago. They are
+/// remembered as by a caller with [`PERSISTENT_INTERVAL`], which makes tries less frequent.
+const FEW_FAILURES: u32 = 5;
+const PERSISTENT_INTERVAL: f64 = 1.5;
 
 /// The latest load report of an endpoint, and the caller's own results.
 #[derive(Debug, Default)]
@@ -27,6 +43,15 @@ pub(crate) struct EndpointLoad {
     successes_since_failure: Option<u32>,
     /// One bit for each of the latest calls, set if it failed. The lowest is the newest.
     history: u16,
+    /// The seconds that the latest successful call took.
+    last_latency: f64,
+    /// Successful calls in a row that took longer than usual.
+    slow_calls: u8,
+    /// When the queue last caused a timeout, and after how many seconds.
+    timed_out: Option<(Instant, f64)>,
+    /// Such calls that have not ended yet.
+    excused: u32,
+    failed_at: Option<Instant>,
 }
 
 impl EndpointLoad {
@@ -45,10 +70,20 @@ impl EndpointLoad {
     ) -> CallOutcome {
         let queued = f64::from(self.report.waiting) * self.report.delay_per_call;
         if outcome == CallOutcome::Abandoned {
-            self.is_queue_too_long =
-                self.sends_reports && queued - self.report.baseline > elapsed.as_secs_f64() / 2.0;
+            let half = elapsed.as_secs_f64() / 2.0;
+            let is_reported = self.sends_reports && queued - self.report.baseline > half;
+            // a short queue can cause timeouts before any response reports it
+            let is_observed = (call.ahead.max(self.report.waiting) > 1 || self.is_queue_too_long)
+                && (self.report.baseline..self.last_latency).contains(&half);
+            self.is_queue_too_long = is_reported || is_observed;
         } else if queued == 0.0 {
             self.is_queue_too_long = false;
+        }
+        if outcome == CallOutcome::Succeeded {
+            self.last_latency = elapsed.as_secs_f64();
+            self.timed_out = None;
+            let is_slow = self.last_latency > self.report.baseline * SLOW_RATIO;
+            self.slow_calls = if is_slow { self.slow_calls.saturating_add(1) } else { 0 };
         }
         if let Some(report) = report {
             self.own.cancel();
@@ -60,9 +95,9 @@ impl EndpointLoad {
             self.own.cancel();
             return outcome;
         } else {
+            self.own.is_partial = true;
             self.report = self.own.finish(call, 0, outcome, elapsed, now);
         }
-        self.failures.baseline = self.report.baseline;
         self.reported_at = Some(now);
         self.own_at_report = self.own.waiting();
         match outcome {
@@ -73,13 +108,42 @@ impl EndpointLoad {
         }
     }
 
-    pub(crate) fn record_outcome(&mut self, outcome: CallOutcome, now: Instant) {
+    /// Counts a timeout after `seconds` as load, if the queue explains it. As a failure, it would keep
+    /// all calls away long after the queue is gone, and they would overload the next endpoint.
+    pub(crate) fn record_timeout(&mut self, seconds: f64, now: Instant) {
+        if self.is_queue_too_long && self.sends_reports && self.age(now) < seconds * MAX_BACKLOG {
+            self.timed_out = Some((now, seconds));
+            self.excused += 1;
+            if self.report.delay_per_call == 0.0 {
+                self.report.delay_per_call = seconds / (self.waiting(1.0) + 1.0);
+            }
+        }
+    }
+
+    /// The seconds of work that abandoned calls have left behind. No report includes them.
+    pub(crate) fn backlog(&self, memory: f64, now: Instant) -> f64 {
+        let Some((at, seconds)) = self.timed_out else { return 0.0 };
+        let age = now.saturating_duration_since(at).as_secs_f64();
+        seconds * (-age / memory.max(seconds)).exp()
+    }
+
+    /// `interval` is the usual time between calls to the service, in seconds.
+    pub(crate) fn record_outcome(&mut self, outcome: CallOutcome, interval: f64, now: Instant) {
+        if outcome == CallOutcome::Failed && self.excused > 0 {
+            self.excused -= 1;
+            return;
+        }
         let is_refused = outcome == CallOutcome::Refused;
         if is_refused || self.refusals.is_some() {
             self.refusals.get_or_insert_default().record(is_refused, now);
         }
         if outcome.is_error() {
             self.failures.record(true, now);
+            let is_persistent = self.history.count_ones() >= FEW_FAILURES
+                && self.failures.failures < FEW_FAILURES.into();
+            let interval = if is_persistent { interval.max(PERSISTENT_INTERVAL) } else { interval };
+            self.failures.time_scale = self.report.baseline.max(interval.min(MAX_INTERVAL));
+            self.failed_at = Some(now);
             self.history = self.history << 1 | 1;
             self.successes_since_failure = Some(0);
         } else if outcome == CallOutcome::Succeeded {
@@ -113,9 +177,9 @@ impl EndpointLoad {
         self.reported_at.map_or(f64::INFINITY, |at| now.saturating_duration_since(at).as_secs_f64())
     }
 
-    /// Whether the endpoint has reported a standing queue or a limit.
+    /// Whether the endpoint has reported a standing queue or a limit, or has a backlog.
     pub(crate) fn is_congested(&self) -> bool {
-        self.report.delay_per_call > 0.0 || self.report.limit > 0
+        self.report.delay_per_call > 0.0 || self.report.limit > 0 || self.timed_out.is_some()
     }
 
     /// The calls that a new one would find waiting. As in C3 (Suresh et al., 2015), the caller's
@@ -139,8 +203,10 @@ impl EndpointLoad {
     /// counts if this caller is affected too: others may send requests that fail anywhere.
     pub(crate) fn proven_failure_rate(&self, now: Instant) -> f64 {
         let Some(successes) = self.successes_since_failure else { return 0.0 };
-        let own = self.failures.lower_bound(now);
-        let reported = self.reported_failures().lower_bound(now);
+        let is_slow = !self.sends_reports && self.slow_calls > 1;
+        let confidence = if is_slow { UNREPORTED_CONFIDENCE } else { CONFIDENCE };
+        let own = self.failures.lower_bound(confidence, now);
+        let reported = self.reported_failures().lower_bound(CONFIDENCE, now);
         if f64::from(successes) * reported < MAX_MISSED_FAILURES { own.max(reported) } else { own }
     }
 
@@ -149,12 +215,26 @@ impl EndpointLoad {
         self.failures.mean(now).max(self.reported_failures().mean(now))
     }
 
+    /// The seconds since a call of this caller failed, or else the age of the report.
+    pub(crate) fn failure_age(&self, now: Instant) -> f64 {
+        self.failed_at.map_or(self.age(now), |at| now.saturating_duration_since(at).as_secs_f64())
+    }
+
+    /// How far an assumption outweighs the results, from 0 to 1, if the endpoint has failed too.
+    pub(crate) fn uncertainty(&self, now: Instant) -> f64 {
+        if self.history == 0 {
+            return 0.0;
+        }
+        let calls = self.failures.recent_calls(now).max(self.reported_failures().recent_calls(now));
+        ASSUMED_CALLS / (ASSUMED_CALLS + calls)
+    }
+
     fn reported_failures(&self) -> FailureRate {
         FailureRate {
             failures: self.report.failures.into(),
             calls: self.report.calls.into(),
             updated: self.reported_at,
-            baseline: self.report.baseline,
+            time_scale: self.report.baseline,
         }
     }
 }
@@ -170,7 +250,7 @@ mod tests {
             let now = Instant::now();
             let mut load = EndpointLoad::default();
             for outcome in [first, Succeeded, Failed, Failed, Failed] {
-                load.record_outcome(outcome, now);
+                load.record_outcome(outcome, 0.0, now);
             }
             load.end_outage();
             assert_eq!(load.proven_failure_rate(now) == 0.0, is_erased);

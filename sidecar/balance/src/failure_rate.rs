@@ -7,8 +7,6 @@ use std::time::Instant;
 const WINDOW: f64 = 200.0;
 /// The time constant of the counts, in seconds. A full window of failures expires in 45 s.
 const MEMORY: f64 = 10.0;
-/// Standard deviations between the count of failures and its lower bound.
-const CONFIDENCE: f64 = 1.5;
 
 /// Exponentially weighted counts of calls and failures.
 #[derive(Clone, Copy, Debug, Default)]
@@ -16,8 +14,8 @@ pub(crate) struct FailureRate {
     pub(crate) failures: f64,
     pub(crate) calls: f64,
     pub(crate) updated: Option<Instant>,
-    /// The usual response time in seconds.
-    pub(crate) baseline: f64,
+    /// The seconds that one more result takes, which determine the [`pace`].
+    pub(crate) time_scale: f64,
 }
 
 impl FailureRate {
@@ -35,23 +33,27 @@ impl FailureRate {
             return 0.0;
         }
         let kept = self.decay(now);
-        self.failures * kept / (self.calls * kept).max(0.1 / pace(self.baseline))
+        self.failures * kept / (self.calls * kept).max(0.1 / pace(self.time_scale).powi(3))
     }
 
     /// The lower confidence bound. It falls to 0 as the counts age, so that an avoided endpoint is
     /// tried again, as in the discounted UCB algorithm (Garivier and Moulines, 2011).
-    pub(crate) fn lower_bound(&self, now: Instant) -> f64 {
-        if self.failures <= CONFIDENCE * CONFIDENCE {
+    pub(crate) fn lower_bound(&self, confidence: f64, now: Instant) -> f64 {
+        if self.failures <= confidence * confidence {
             return 0.0;
         }
         let kept = self.decay(now);
         let failures = self.failures * kept;
-        (failures - CONFIDENCE * failures.sqrt()).max(0.0) / (self.calls * kept).max(1.0)
+        (failures - confidence * failures.sqrt()).max(0.0) / (self.calls * kept).max(1.0)
+    }
+
+    pub(crate) fn recent_calls(&self, now: Instant) -> f64 {
+        self.calls * self.decay(now)
     }
 
     fn decay(&self, now: Instant) -> f64 {
         let Some(updated) = self.updated else { return 0.0 };
-        (-now.saturating_duration_since(updated).as_secs_f64() / (MEMORY * pace(self.baseline)))
+        (-now.saturating_duration_since(updated).as_secs_f64() / (MEMORY * pace(self.time_scale)))
             .exp()
     }
 }

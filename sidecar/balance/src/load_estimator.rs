@@ -20,6 +20,9 @@ const LOCAL_CALLER_MEMORY: Duration = Duration::from_secs(10);
 pub enum CallOutcome {
     /// A response that reports no problem of the server.
     Succeeded,
+    /// A response that blames the request, such as 404. It counts as a success, but its speed must
+    /// not attract calls.
+    ClientError,
     /// A server error, a reset or a timeout.
     Failed,
     /// 503 or `UNAVAILABLE`: a fault, or overload.
@@ -45,13 +48,15 @@ impl CallOutcome {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct WaitingCall {
     /// The number of calls that were waiting when it arrived.
-    ahead: u32,
+    pub(crate) ahead: u32,
 }
 
 /// Estimates the load on one port of an endpoint. The server's sidecar runs it on the calls of all
 /// callers. A caller runs it on its own calls if it gets no reports.
 #[derive(Debug, Default)]
 pub struct LoadEstimator {
+    /// It sees the calls of one caller only, so a few of them prove no queue.
+    pub(crate) is_partial: bool,
     waiting: u32,
     queue: QueueDetector,
     limit: ShedLimit,
@@ -88,13 +93,16 @@ impl LoadEstimator {
         let seconds = elapsed.as_secs_f64();
         let mut is_explained = false;
         match outcome {
-            CallOutcome::Succeeded => {
+            CallOutcome::Succeeded | CallOutcome::ClientError => {
                 self.failures.record(false, now);
                 self.quota.record_served(caller);
                 is_explained = self.quota.is_over_quota(caller, now);
                 self.limit.record_served(ahead, now + elapsed);
                 self.queue.record(seconds, ahead, now);
-                self.failures.baseline = self.queue.baseline;
+                if !self.is_partial {
+                    self.queue.detect_short(seconds, self.waiting.into(), now);
+                }
+                self.failures.time_scale = self.queue.baseline;
             }
             CallOutcome::Abandoned if seconds > self.queue.latency => {
                 self.queue.record(seconds, ahead, now);

@@ -93,6 +93,14 @@ impl OutlierDetector {
         self.ejected_until().is_some_and(|until| until <= now)
     }
 
+    /// Ends an ejection for timeouts by `latest`.
+    pub(crate) fn shorten_if_hung(&mut self, latest: Instant) {
+        if self.is_hung && self.ejected_until() > Some(latest) {
+            self.state = OutlierState::Ejected { until: latest };
+            self.counts_from = Some(latest);
+        }
+    }
+
     /// Starts a trial with one connection.
     pub(crate) fn start_trial(&mut self, now: Instant) {
         self.state = OutlierState::Trial;

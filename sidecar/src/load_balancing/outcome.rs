@@ -13,6 +13,7 @@ pub(crate) fn status_outcome(status: Option<u16>, grpc_status: Option<u8>) -> Ca
         (Some(503), _) | (_, Some(GRPC_UNAVAILABLE)) => CallOutcome::Unavailable,
         (Some(500..600), _) => CallOutcome::Failed,
         (_, Some(code)) if is_grpc_server_error(code) => CallOutcome::Failed,
+        (Some(400..500), _) | (_, Some(1..)) => CallOutcome::ClientError,
         _ => CallOutcome::Succeeded,
     }
 }
@@ -31,11 +32,11 @@ pub(crate) fn refusal_outcome(reason: Option<ReasonCode>) -> CallOutcome {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use CallOutcome::{Failed, Succeeded, Throttled, Unavailable, Unknown};
+    use CallOutcome::{ClientError, Failed, Succeeded, Throttled, Unavailable, Unknown};
 
     #[test]
     fn only_problems_of_the_server_count() {
-        let expected = [Succeeded, Succeeded, Throttled, Failed, Unavailable];
+        let expected = [Succeeded, ClientError, Throttled, Failed, Unavailable];
         assert_eq!(
             [200, 404, 429, 500, 503].map(|code| status_outcome(Some(code), None)),
             expected

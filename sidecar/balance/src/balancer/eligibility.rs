@@ -89,6 +89,11 @@ impl Eligibility {
         self.available.get(at).copied().unwrap_or(false)
     }
 
+    /// Whether a call to the candidate at index `at` would be its trial.
+    pub(super) fn is_due(&self, at: usize) -> bool {
+        self.due.get(at).is_some_and(Option::is_some)
+    }
+
     /// Returns the candidates to select from, given the tier `shares`, and whether this is a trial.
     /// Returns `None` if all were tried. Falls back to unavailable candidates, because their status
     /// may be wrong.
@@ -134,7 +139,7 @@ impl Eligibility {
             } else {
                 to.takes_overflow && !to.tier.stale && !to.tier.last_resort
             };
-            is_allowed && *at != preferred && self.available(*at) && !to.tried
+            is_allowed && *at != preferred && (self.available(*at) || self.is_due(*at)) && !to.tried
         })
     }
 

@@ -25,6 +25,8 @@ const ZONE_PRICE: f64 = 0.01;
 const REGION_PRICE: f64 = 0.02;
 /// A call stays with the ratio of the costs to this power.
 const SENSITIVITY: i32 = 4;
+/// Failure rates lag behind the load, so the same power would make callers oscillate.
+const FAILURE_SENSITIVITY: i32 = 3;
 /// How long a farther endpoint's latency is remembered, in seconds. If it is as slow as the near
 /// ones, the cause is behind all of them.
 const LATENCY_MEMORY: f64 = 60.0;
@@ -36,8 +38,14 @@ const SUPERSEDED_AFTER: f64 = 1.0;
 /// The share of calls that expect an unknown place to be well. The others expect it to have the
 /// same problem as the preferred endpoint, and follow once it has proved better.
 const EXPLORING_SHARE: f64 = 0.1;
+/// With a short queue, the share is this many of its calls.
+const EXPLORING_CALLS: f64 = 2.0;
 /// They expect no more than this many usual response times there.
 const MAX_SHARED_SLOWDOWN: f64 = 15.0;
+/// About this many calls fail at the preferred endpoint for each new try of a failing one.
+const FAILURES_PER_TRY: f64 = 150.0;
+/// With few results, an endpoint that has failed too is assumed to fail alike, up to this rate.
+const MAX_SHARED_FAILURES: f64 = 0.5;
 
 /// Why a call did not go to the endpoint that locality and health prefer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,6 +74,8 @@ pub(super) struct CostComparison<'a> {
     penalty: f64,
     /// The time constant with which a reported queue is forgotten, in seconds.
     queue_memory: f64,
+    /// The same for the failures of other endpoints.
+    failure_memory: f64,
     now: Instant,
 }
 
@@ -80,12 +90,16 @@ impl<'a> CostComparison<'a> {
         preferred: Alternative<'a>,
         others: &'a [Alternative<'a>],
         queue_memory: f64,
+        call_interval: f64,
         now: Instant,
     ) -> Self {
         let floor = preferred.load.report.baseline.max(0.001);
         let slowest = others.iter().map(|other| other.load.report.baseline).fold(floor, f64::max);
         let penalty = (slowest * FAILURE_PENALTY).max(MIN_FAILURE_PENALTY);
-        Self { preferred, others, floor, penalty, queue_memory, now }
+        let failing = preferred.load.likely_failure_rate(now).max(TOLERATED_FAILURES);
+        let failure_memory =
+            (FAILURES_PER_TRY * others.len() as f64 * call_interval / failing).max(floor);
+        Self { preferred, others, floor, penalty, queue_memory, failure_memory, now }
     }
 
     /// Returns equally cheap candidates of one tier, if the call moves. `random` is from 0 to 1.
@@ -101,13 +115,23 @@ impl<'a> CostComparison<'a> {
         };
         let costs = self.costs(cause, random);
         let (cheapest, least) = costs.iter().min_by(|(_, one), (_, other)| one.total_cmp(other))?;
-        if random < (least / (queueing + failing)).powi(SENSITIVITY) {
+        let sensitivity = match cause {
+            OverflowCause::Failing => FAILURE_SENSITIVITY,
+            OverflowCause::Overloaded => SENSITIVITY,
+        };
+        if random < (least / (queueing + failing)).powi(sensitivity) {
             return None;
         }
-        let equal = costs
-            .iter()
-            .filter(|(other, cost)| other.tier == cheapest.tier && *cost <= least * EQUAL_RATIO);
+        let equal = costs.iter().filter(|(other, cost)| {
+            other.tier == cheapest.tier
+                && cost - self.unproven_cost(other.load) <= least * EQUAL_RATIO
+        });
         Some((equal.map(|(other, _)| other.at).collect(), cause))
+    }
+
+    /// The cost of failures that may be chance. It must not concentrate calls within a tier.
+    fn unproven_cost(&self, load: &EndpointLoad) -> f64 {
+        (self.failure_rate(load) - load.proven_failure_rate(self.now)).max(0.0) * self.penalty
     }
 
     /// The cost of each other endpoint that may take the call.
@@ -124,8 +148,7 @@ impl<'a> CostComparison<'a> {
                 let time = self.response_time(other, newest, unknown);
                 let least = if other.load.has_report() { 0.0 } else { assumed };
                 let refused = other.load.added_refusals(self.preferred.load, self.now);
-                let failing =
-                    (other.load.likely_failure_rate(self.now).max(least) + refused) * self.penalty;
+                let failing = (self.failure_rate(other.load).max(least) + refused) * self.penalty;
                 costs.push((*other, self.with_price(time + failing, other.tier)));
             }
         }
@@ -143,10 +166,11 @@ impl<'a> CostComparison<'a> {
 
     /// The response time of a farther tier about which nothing is known.
     fn assumed_response_time(&self, random: f64) -> f64 {
-        if random >= 1.0 - EXPLORING_SHARE {
+        let load = self.preferred.load;
+        let exploring = EXPLORING_SHARE.max(EXPLORING_CALLS / load.waiting(1.0));
+        if random >= 1.0 - exploring || load.is_queue_too_long {
             return self.floor;
         }
-        let load = self.preferred.load;
         let time = (load.waiting(1.0) + 1.0) * load.report.delay_per_call;
         time.clamp(self.floor, self.floor * MAX_SHARED_SLOWDOWN)
     }
@@ -169,13 +193,22 @@ impl<'a> CostComparison<'a> {
         weight * estimate(other.load) + (1.0 - weight) * estimate(newest)
     }
 
+    /// The more calls fail at the preferred endpoint, the sooner another one is tried again. It
+    /// then gets calls until one fails.
+    fn failure_rate(&self, load: &EndpointLoad) -> f64 {
+        let likely = load.likely_failure_rate(self.now);
+        let shared = self.preferred.load.likely_failure_rate(self.now).min(MAX_SHARED_FAILURES);
+        (likely + (shared - likely).max(0.0) * load.uncertainty(self.now))
+            * (-(load.failure_age(self.now) / self.failure_memory).powi(2)).exp()
+    }
+
     /// An endpoint without a report is expected to be like the best of its tier, once two have one.
     fn assumed_failure_rate(&self, tier: &[Alternative<'_>]) -> f64 {
         let known = tier.iter().filter(|one| one.load.has_report());
         if known.clone().count() < 2 {
             return 0.0;
         }
-        known.map(|one| one.load.likely_failure_rate(self.now)).fold(1.0, f64::min)
+        known.map(|one| self.failure_rate(one.load)).fold(1.0, f64::min)
     }
 
     /// The response time with the current queue, plus the risk of being shed.
@@ -187,6 +220,7 @@ impl<'a> CostComparison<'a> {
         let waiting = load.waiting((-load.age(self.now) / (self.queue_memory * ratio)).exp());
         let time = (waiting + 1.0) * load.report.delay_per_call;
         time.max(self.floor)
+            + load.backlog(self.queue_memory, self.now)
             + (SHED_CHANCE_AT_LIMIT * load.shed_risk(waiting)).min(1.0) * self.penalty
     }
 

@@ -17,8 +17,14 @@ const INTERVAL: Duration = Duration::from_millis(100);
 const MIN_DELAYED: u32 = 8;
 /// A queue must add this many calls to those that usually wait.
 const MIN_LENGTH: f64 = 6.0;
+/// With few workers, callers give up before a queue is that long. Two delayed calls are enough if
+/// the delay is this many seconds, and concurrency has doubled from under [`SMALL_CONCURRENCY`].
+const LONG_DELAY: f64 = 0.3;
+const SMALL_CONCURRENCY: f64 = 2.0;
 /// A queue that callers have drained is expected back for this long.
 const HOLD: Duration = Duration::from_secs(3);
+/// And for at least this many usual response times.
+const HOLD_RESPONSES: f64 = 40.0;
 /// The additional time while the endpoint has more calls than usual.
 const BUSY_HOLD: Duration = Duration::from_secs(20);
 /// The recent averages cover this many calls, or [`RECENT_SECONDS`] if that is less.
@@ -53,6 +59,8 @@ pub(super) struct QueueDetector {
     above_baseline: u32,
     /// Calls that have bypassed the queue, beyond the allowance.
     bypassed: f64,
+    /// Until then, a few more waiting calls are probably long polls.
+    polled_until: Option<Instant>,
     /// When the newest of the recorded calls arrived.
     latest_arrival: Option<Instant>,
     /// Delayed calls in a row, and when the first of them ended.
@@ -70,6 +78,7 @@ impl QueueDetector {
             if let Some((count, _)) = &mut self.delayed {
                 *count = 0;
             }
+            self.polled_until = Some(now + BUSY_HOLD);
             return;
         }
         if self.baseline_samples >= RECENT_CALLS && latency < self.baseline * BYPASS_SHARE {
@@ -91,12 +100,33 @@ impl QueueDetector {
         self.ahead += (ahead - self.ahead) * weight;
 
         let may_be_queued = self.is_standing(now) || self.above_baseline >= MAX_ABOVE_BASELINE;
-        if !may_be_queued || ahead <= self.baseline_ahead.max(1.0) {
+        let is_short_queue = self.baseline_ahead < SMALL_CONCURRENCY
+            && latency - self.baseline >= LONG_DELAY
+            && self.delayed.is_some();
+        if !(may_be_queued || is_short_queue) || ahead <= self.baseline_ahead.max(1.0) {
             self.update_baseline(sample, ahead, gap);
         }
         self.above_baseline =
             if latency > self.baseline { self.above_baseline.saturating_add(1) } else { 0 };
         self.detect(latency, ahead, now);
+    }
+
+    /// Looks for a queue of few calls, after one that took `latency` has left `waiting` others.
+    pub(super) fn detect_short(&mut self, latency: f64, waiting: f64, now: Instant) {
+        if self.delayed.is_some_and(|(count, _)| count >= 2)
+            && self.polled_until < Some(now)
+            && latency - self.baseline >= LONG_DELAY
+            && waiting >= self.baseline_ahead * 2.0 + 1.0
+            && latency <= self.baseline * (waiting + 1.0).min(LONG_POLL_RATIO)
+            && self.baseline_ahead < SMALL_CONCURRENCY
+        {
+            self.hold(latency, now);
+        }
+    }
+
+    fn hold(&mut self, latency: f64, now: Instant) {
+        let hold = HOLD.max(Duration::from_secs_f64(self.baseline * HOLD_RESPONSES));
+        self.standing_until = Some(now + hold + Duration::from_secs_f64(latency));
     }
 
     /// The delay that each waiting call adds; 0 without a standing queue.
@@ -154,8 +184,7 @@ impl QueueDetector {
             && ahead >= self.baseline_ahead + MIN_LENGTH;
         let continues = self.is_standing(now) && self.latency > target;
         if begins || continues {
-            self.standing_until =
-                Some(now + HOLD.mul_f64(pace(self.baseline)) + Duration::from_secs_f64(latency));
+            self.hold(latency, now);
         }
     }
 }

@@ -5,6 +5,8 @@ use std::time::{Duration, Instant};
 /// How long the treatment of another caller counts as evidence. An occasional scrape or probe
 /// must not be enough.
 const MEMORY: Duration = Duration::from_secs(2);
+/// The same if it was throttled. A rare caller meets a limit for all callers only now and then.
+const SHARED_MEMORY: Duration = Duration::from_secs(30);
 
 /// Which callers an application throttles.
 #[derive(Debug, Default)]
@@ -40,6 +42,24 @@ impl QuotaDetector {
         let is_recent = |at: Option<Instant>| at.is_some_and(|at| now < at + MEMORY);
         self.throttled.is_some_and(|(throttled, _)| throttled == caller)
             && is_recent(self.other_served)
-            && !is_recent(self.other_throttled)
+            && self.other_throttled.is_none_or(|at| now >= at + SHARED_MEMORY)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_limit_that_a_rare_caller_has_met_too_is_no_quota() {
+        let mut quota = QuotaDetector::default();
+        let start = Instant::now();
+        quota.explains(2, start);
+        for (seconds, is_quota) in [(10, false), (40, true)] {
+            let now = start + Duration::from_secs(seconds);
+            quota.explains(1, now);
+            quota.record_served(2);
+            assert_eq!(quota.explains(1, now), is_quota);
+        }
     }
 }

@@ -5,6 +5,7 @@ mod engine;
 mod measures;
 mod scenario;
 mod single_client;
+mod small_servers;
 
 use engine::{Policy, simulate};
 use measures::{Timeline, best_assignment};

@@ -11,8 +11,6 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::time::{Duration, Instant};
 
-/// Callers give up after this long, except in long polls. The server still does the work.
-const TIMEOUT: f64 = 2.0;
 const AT_ONCE: f64 = 0.0005;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -124,7 +122,7 @@ impl<'a> Engine<'a> {
         let mut random = Random::new(scenario.seed + (1 << 32));
         let balancer = |_| Balancer::new(BalancerSettings::default(), random.between(0.8, 1.2));
         let servers = scenario.servers.iter().map(|spec| Server {
-            workers_free_at: vec![Reverse(0); spec.workers].into(),
+            workers_free_at: vec![Reverse(spec.paused_until.to_bits()); spec.workers].into(),
             calls_done_at: BinaryHeap::new(),
             refilled_at: 0.0,
             estimator: LoadEstimator::default(),
@@ -156,6 +154,8 @@ impl<'a> Engine<'a> {
     fn schedule_start(&mut self, client: usize) {
         let spec = &self.scenario.clients[client];
         let rate = if self.is_incident() { spec.incident_rate } else { spec.rate };
+        let is_spike = self.is_incident() && floor(self.time) < INCIDENT.start + 6;
+        let rate = if is_spike { rate * self.scenario.spike } else { rate };
         let delay = self.arrivals.exponential() / rate;
         if floor(self.time + delay) < self.scenario.seconds {
             self.schedule(delay, Event::Start(client));
@@ -261,7 +261,7 @@ impl<'a> Engine<'a> {
         server.workers_free_at.push(Reverse(done.to_bits()));
         server.calls_done_at.push(Reverse(done.to_bits()));
         match done + database - self.time {
-            delay if delay > TIMEOUT => (Some(CallOutcome::Abandoned), TIMEOUT),
+            delay if delay > scenario.timeout => (Some(CallOutcome::Abandoned), scenario.timeout),
             delay => (Some(CallOutcome::Succeeded), delay),
         }
     }

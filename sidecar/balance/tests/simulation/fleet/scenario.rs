@@ -80,11 +80,13 @@ pub(super) struct ServerSpec {
     /// During the incident: the share of calls that fail at once, and a factor on the work.
     pub(super) failing: f64,
     pub(super) slowdown: f64,
+    /// It does no work before this time.
+    pub(super) paused_until: f64,
 }
 
 impl ServerSpec {
     pub(super) fn new(zone: usize, workers: usize) -> Self {
-        Self { zone, workers, limit: usize::MAX, failing: 0.0, slowdown: 1.0 }
+        Self { zone, workers, limit: usize::MAX, failing: 0.0, slowdown: 1.0, paused_until: 0.0 }
     }
 }
 
@@ -113,6 +115,10 @@ pub(super) struct Scenario {
     pub(super) error: Option<CallOutcome>,
     /// The delay in seconds that a database adds during the incident.
     pub(super) database: f64,
+    /// Callers give up after this long, except in long polls. The server still does the work.
+    pub(super) timeout: f64,
+    /// A factor on the rates in the first 6 s of the incident.
+    pub(super) spike: f64,
     pub(super) has_reports: bool,
 }
 
@@ -131,6 +137,8 @@ impl Scenario {
             variation: 0.0,
             error: Some(CallOutcome::Unavailable),
             database: 0.0,
+            timeout: 2.0,
+            spike: 1.0,
             has_reports: true,
         }
     }
