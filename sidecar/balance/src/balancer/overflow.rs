@@ -43,7 +43,9 @@ const EXPLORING_CALLS: f64 = 2.0;
 /// They expect no more than this many usual response times there.
 const MAX_SHARED_SLOWDOWN: f64 = 15.0;
 /// About this many calls fail at the preferred endpoint for each new try of a failing one.
-const FAILURES_PER_TRY: f64 = 150.0;
+const FAILURES_PER_TRY: f64 = 200.0;
+/// A try lasts until a call fails, so it is shorter and may be this frequent if all calls fail.
+const MIN_CALLS_PER_TRY: f64 = 80.0;
 /// With few results, an endpoint that has failed too is assumed to fail alike, up to this rate.
 const MAX_SHARED_FAILURES: f64 = 0.5;
 
@@ -97,8 +99,8 @@ impl<'a> CostComparison<'a> {
         let slowest = others.iter().map(|other| other.load.report.baseline).fold(floor, f64::max);
         let penalty = (slowest * FAILURE_PENALTY).max(MIN_FAILURE_PENALTY);
         let failing = preferred.load.likely_failure_rate(now).max(TOLERATED_FAILURES);
-        let failure_memory =
-            (FAILURES_PER_TRY * others.len() as f64 * call_interval / failing).max(floor);
+        let calls = (FAILURES_PER_TRY * (1.0 - failing) / failing).max(0.0) + MIN_CALLS_PER_TRY;
+        let failure_memory = (calls * others.len() as f64 * call_interval).max(floor);
         Self { preferred, others, floor, penalty, queue_memory, failure_memory, now }
     }
 

@@ -21,6 +21,8 @@ const MIN_LENGTH: f64 = 6.0;
 /// the delay is this many seconds, and concurrency has doubled from under [`SMALL_CONCURRENCY`].
 const LONG_DELAY: f64 = 0.3;
 const SMALL_CONCURRENCY: f64 = 2.0;
+/// Slower responses vary by that delay without a queue.
+const MAX_SMALL_BASELINE: f64 = 2.0;
 /// A queue that callers have drained is expected back for this long.
 const HOLD: Duration = Duration::from_secs(3);
 /// And for at least this many usual response times.
@@ -100,9 +102,8 @@ impl QueueDetector {
         self.ahead += (ahead - self.ahead) * weight;
 
         let may_be_queued = self.is_standing(now) || self.above_baseline >= MAX_ABOVE_BASELINE;
-        let is_short_queue = self.baseline_ahead < SMALL_CONCURRENCY
-            && latency - self.baseline >= LONG_DELAY
-            && self.delayed.is_some();
+        let is_short_queue =
+            self.is_small() && latency - self.baseline >= LONG_DELAY && self.delayed.is_some();
         if !(may_be_queued || is_short_queue) || ahead <= self.baseline_ahead.max(1.0) {
             self.update_baseline(sample, ahead, gap);
         }
@@ -118,10 +119,14 @@ impl QueueDetector {
             && latency - self.baseline >= LONG_DELAY
             && waiting >= self.baseline_ahead * 2.0 + 1.0
             && latency <= self.baseline * (waiting + 1.0).min(LONG_POLL_RATIO)
-            && self.baseline_ahead < SMALL_CONCURRENCY
+            && self.is_small()
         {
             self.hold(latency, now);
         }
+    }
+
+    fn is_small(&self) -> bool {
+        self.baseline_ahead < SMALL_CONCURRENCY && self.baseline < MAX_SMALL_BASELINE
     }
 
     fn hold(&mut self, latency: f64, now: Instant) {

@@ -88,6 +88,25 @@ fn no_report_hides_failures() {
     }
 }
 
+#[test]
+fn calls_find_the_endpoint_that_recovers_first() {
+    let mut balancer = Balancer::new(BalancerSettings::default(), 1.0);
+    let mut random = Random::new(0);
+    let mut now = Instant::now();
+    let mut failed = 0;
+    for call in 0..800 {
+        now += ms(50);
+        let choice = balancer.choose(&[NEAR, FAR], now, random.draws()).unwrap();
+        let has_recovered = call >= 400;
+        let is_served = has_recovered && choice.key == FAR.key;
+        failed += u32::from(has_recovered && !is_served);
+        let outcome = if is_served { CallOutcome::Succeeded } else { CallOutcome::Failed };
+        let outcome = balancer.end_wait(&choice, outcome, ms(10), None, now);
+        balancer.ended(&choice, outcome, now);
+    }
+    assert!(failed < 70, "{failed}");
+}
+
 /// How many of 1,000 calls go to `refusing`, while the near endpoint is busy and fails a tenth.
 fn refused(refusing: EndpointCandidate<u8>) -> usize {
     let mut balancer = Balancer::new(BalancerSettings::default(), 1.0);
