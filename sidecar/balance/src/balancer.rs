@@ -32,6 +32,8 @@ const QUEUE_MEMORY_SECONDS: (f64, f64) = (1.0, 20.0);
 const SIMILAR_FAILURES: f64 = 0.5;
 /// While an endpoint is congested, hung ones get a trial within this many first ejection times.
 const CONGESTED_EJECTIONS: u32 = 8;
+/// With more seconds between calls, too many would be trials, so known failures may move them.
+const RARE_CALL_INTERVAL: f64 = 2.0;
 /// The weight of one call in the averages over recent calls.
 const INTERVAL_WEIGHT: f64 = 0.1;
 const CLIENT_ERROR_WEIGHT: f64 = 0.05;
@@ -187,7 +189,7 @@ impl<K: Copy + Ord> Balancer<K> {
         let mut at = self.pick_of_two(candidates, &open, now, [random[1], random[2]])?;
         let preferred = candidates.get(at)?.tier;
         let mut overflow = None;
-        if !trial
+        if (!trial || self.call_interval > RARE_CALL_INTERVAL)
             && let Some((cheaper, cause)) = self.overflow(candidates, &eligible, at, now, random[3])
         {
             // the low digits are independent of the first draw
@@ -369,7 +371,7 @@ impl<K: Copy + Ord> Balancer<K> {
                 self.settings.ejection.saturating_mul(CONGESTED_EJECTIONS)
             };
             for other in self.endpoints.values_mut() {
-                other.outlier.shorten_if_hung(now + wait);
+                other.outlier.shorten_if_hung(wait);
             }
         }
         outcome

@@ -38,7 +38,7 @@ pub(crate) struct EndpointLoad {
     pub(crate) is_queue_too_long: bool,
     own: LoadEstimator,
     failures: FailureRate,
-    /// Counts from the first refusal.
+    /// `None` until the first refusal.
     refusals: Option<FailureRate>,
     successes_since_failure: Option<u32>,
     /// One bit for each of the latest calls, set if it failed. The lowest is the newest.
@@ -135,7 +135,8 @@ impl EndpointLoad {
         }
         let is_refused = outcome == CallOutcome::Refused;
         if is_refused || self.refusals.is_some() {
-            self.refusals.get_or_insert_default().record(is_refused, now);
+            let earlier = FailureRate { failures: 0.0, ..self.failures };
+            self.refusals.get_or_insert(earlier).record(is_refused, now);
         }
         if outcome.is_error() {
             self.failures.record(true, now);
@@ -156,8 +157,18 @@ impl EndpointLoad {
 
     /// The share of this caller's calls that the endpoint refuses, and `other` would not.
     pub(crate) fn added_refusals(&self, other: &Self, now: Instant) -> f64 {
+        if !self.has_proven_refusals(now) {
+            return 0.0;
+        }
         let rate = |load: &Self| load.refusals.map_or(0.0, |refusals| refusals.mean(now));
         (rate(self) - rate(other)).max(0.0)
+    }
+
+    /// Whether it has refused enough calls to rule out chance.
+    fn has_proven_refusals(&self, now: Instant) -> bool {
+        self.refusals.is_some_and(|refusals| {
+            refusals.lower_bound(CONFIDENCE, now) > 0.0 || refusals.mean(now) > 0.5
+        })
     }
 
     /// Forgets the failures if they were all in a row. Otherwise one success proves nothing.

@@ -102,6 +102,7 @@ impl LoadEstimator {
                 if !self.is_partial {
                     self.queue.detect_short(seconds, self.waiting.into(), now);
                 }
+                self.quota.baseline = self.queue.baseline;
                 self.failures.time_scale = self.queue.baseline;
             }
             CallOutcome::Abandoned if seconds > self.queue.latency => {

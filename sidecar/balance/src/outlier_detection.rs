@@ -69,6 +69,7 @@ pub(crate) struct OutlierDetector {
     ejections: u32,
     /// Attempts that started before this time are ignored.
     counts_from: Option<Instant>,
+    ejected_at: Option<Instant>,
     answered_at: Option<Instant>,
     /// Whether the latest ejection was for [`EndpointFault::Hung`].
     is_hung: bool,
@@ -93,8 +94,9 @@ impl OutlierDetector {
         self.ejected_until().is_some_and(|until| until <= now)
     }
 
-    /// Ends an ejection for timeouts by `latest`.
-    pub(crate) fn shorten_if_hung(&mut self, latest: Instant) {
+    /// Ends an ejection for timeouts after at most `duration`.
+    pub(crate) fn shorten_if_hung(&mut self, duration: Duration) {
+        let Some(latest) = self.ejected_at.map(|at| at + duration) else { return };
         if self.is_hung && self.ejected_until() > Some(latest) {
             self.state = OutlierState::Ejected { until: latest };
             self.counts_from = Some(latest);
@@ -170,6 +172,7 @@ impl OutlierDetector {
         let first = settings.ejection.min(settings.longest_ejection);
         let backoff = Backoff::new(first, settings.longest_ejection);
         let duration = Backoff::jitter(backoff.delay_after(self.ejections), 0.8..=1.2, random);
+        self.ejected_at = Some(now);
         let until = now + duration;
         self.is_hung = fault == EndpointFault::Hung;
         self.ejections =

@@ -125,15 +125,15 @@ impl<'a> CostComparison<'a> {
             return None;
         }
         let equal = costs.iter().filter(|(other, cost)| {
-            other.tier == cheapest.tier
-                && cost - self.unproven_cost(other.load) <= least * EQUAL_RATIO
+            other.tier == cheapest.tier && cost - self.unproven_cost(other) <= least * EQUAL_RATIO
         });
         Some((equal.map(|(other, _)| other.at).collect(), cause))
     }
 
     /// The cost of failures that may be chance. It must not concentrate calls within a tier.
-    fn unproven_cost(&self, load: &EndpointLoad) -> f64 {
-        (self.failure_rate(load) - load.proven_failure_rate(self.now)).max(0.0) * self.penalty
+    fn unproven_cost(&self, other: &Alternative<'_>) -> f64 {
+        let rate = self.failure_rate(other.load) - other.load.proven_failure_rate(self.now);
+        self.with_price(rate.max(0.0) * self.penalty, other.tier) - self.with_price(0.0, other.tier)
     }
 
     /// The cost of each other endpoint that may take the call.

@@ -1,5 +1,6 @@
 //! Tells one caller's quota from overload, which affects all callers.
 
+use crate::pace::pace;
 use std::time::{Duration, Instant};
 
 /// How long the treatment of another caller counts as evidence. An occasional scrape or probe
@@ -11,6 +12,8 @@ const SHARED_MEMORY: Duration = Duration::from_secs(30);
 /// Which callers an application throttles.
 #[derive(Debug, Default)]
 pub(super) struct QuotaDetector {
+    /// The usual response time in seconds.
+    pub(super) baseline: f64,
     /// The last throttled caller, and when that was.
     throttled: Option<(u64, Instant)>,
     /// When that caller was last throttled before another was served.
@@ -39,10 +42,11 @@ impl QuotaDetector {
 
     /// Whether `caller` is being throttled while all others are served.
     pub(super) fn is_over_quota(&self, caller: u64, now: Instant) -> bool {
-        let is_recent = |at: Option<Instant>| at.is_some_and(|at| now < at + MEMORY);
+        let pace = pace(self.baseline);
+        let is_recent = |at: Option<Instant>| at.is_some_and(|at| now < at + MEMORY.mul_f64(pace));
         self.throttled.is_some_and(|(throttled, _)| throttled == caller)
             && is_recent(self.other_served)
-            && self.other_throttled.is_none_or(|at| now >= at + SHARED_MEMORY)
+            && self.other_throttled.is_none_or(|at| now >= at + SHARED_MEMORY.mul_f64(pace))
     }
 }
 
