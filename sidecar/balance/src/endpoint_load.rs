@@ -16,6 +16,8 @@ const CONFIDENCE: f64 = 1.5;
 /// [`SLOW_RATIO`] times as long as usual.
 const UNREPORTED_CONFIDENCE: f64 = 0.3;
 const SLOW_RATIO: f64 = 1.25;
+/// Such weak evidence counts for this many seconds.
+const SLOW_MEMORY: f64 = 8.0;
 /// An endpoint that has been silent for this many timeouts is not merely overloaded.
 const MAX_BACKLOG: f64 = 20.0;
 /// A rare caller remembers failures for longer, up to this many seconds between its calls.
@@ -214,7 +216,7 @@ impl EndpointLoad {
     /// counts if this caller is affected too: others may send requests that fail anywhere.
     pub(crate) fn proven_failure_rate(&self, now: Instant) -> f64 {
         let Some(successes) = self.successes_since_failure else { return 0.0 };
-        let is_slow = !self.sends_reports && self.slow_calls > 1;
+        let is_slow = !self.sends_reports && self.slow_calls > 1 && self.age(now) < SLOW_MEMORY;
         let confidence = if is_slow { UNREPORTED_CONFIDENCE } else { CONFIDENCE };
         let own = self.failures.lower_bound(confidence, now);
         let reported = self.reported_failures().lower_bound(CONFIDENCE, now);

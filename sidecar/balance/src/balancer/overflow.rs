@@ -132,7 +132,8 @@ impl<'a> CostComparison<'a> {
 
     /// The cost of failures that may be chance. It must not concentrate calls within a tier.
     fn unproven_cost(&self, other: &Alternative<'_>) -> f64 {
-        let rate = self.failure_rate(other.load) - other.load.proven_failure_rate(self.now);
+        let observed = self.failure_rate(other.load).min(other.load.likely_failure_rate(self.now));
+        let rate = observed - other.load.proven_failure_rate(self.now);
         self.with_price(rate.max(0.0) * self.penalty, other.tier) - self.with_price(0.0, other.tier)
     }
 
