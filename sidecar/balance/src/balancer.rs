@@ -1,19 +1,23 @@
 //! Endpoint selection for one service.
 
+mod diversion;
 mod eligibility;
+mod failing_operations;
 mod overflow;
+mod round_robin;
 
+pub use failing_operations::OperationKey;
 pub use overflow::OverflowCause;
 
 use crate::endpoint::{BestLatencies, EndpointStats};
 use crate::latency::LatencyEstimate;
 use crate::outlier_detection::{Ejection, EndpointFault};
-use crate::pace::pace;
 use crate::power_of_two::{EndpointCost, draw_pair};
 use crate::spillover::{Spillover, TierLoad};
 use crate::{BalancerSettings, CallOutcome, LoadReport, LocalityTier, WaitingCall};
 use eligibility::{EjectionStatus, Eligibility, prefer_connected};
-use overflow::{Alternative, CostComparison};
+use failing_operations::FailingOperations;
+use round_robin::RoundRobinFallback;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -24,10 +28,6 @@ const IDLE_RETENTION: Duration = Duration::from_secs(120);
 const PRUNE_INTERVAL: Duration = Duration::from_secs(10);
 /// The latency assumed while no endpoint has a sample, in seconds.
 const UNKNOWN_LATENCY: f64 = 0.0;
-/// A reported queue is remembered for this many calls, within [`QUEUE_MEMORY_SECONDS`]. A client
-/// that calls rarely would otherwise have forgotten it by its next call.
-const QUEUE_MEMORY_CALLS: f64 = 8.0;
-const QUEUE_MEMORY_SECONDS: (f64, f64) = (1.0, 20.0);
 /// A failure rate is similar to another from this share of it.
 const SIMILAR_FAILURES: f64 = 0.5;
 /// While an endpoint is congested, hung ones get a trial within this many first ejection times.
@@ -77,6 +77,18 @@ pub struct BalancerChoice<K> {
     /// Why the call has moved to a farther tier than health requires, if it has.
     pub overflow: Option<OverflowCause>,
     call: WaitingCall,
+    operation: Option<OperationKey>,
+    /// The fallback to round robin has chosen it.
+    is_in_turn: bool,
+}
+
+/// What the choice of an endpoint depends on, apart from the candidates.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct CallAttributes {
+    /// The number of evacuations whose endpoints the candidates lack.
+    pub evacuations: u8,
+    /// `None` unless it is an HTTP request.
+    pub operation: Option<OperationKey>,
 }
 
 /// Balances connections over the endpoints `K` of one service and tracks their performance.
@@ -98,6 +110,8 @@ pub struct Balancer<K> {
     call_interval: f64,
     /// The share of recent calls that overflowed to a farther tier.
     overflowed: f64,
+    round_robin: RoundRobinFallback,
+    operations: FailingOperations<K>,
 }
 
 impl<K: Copy + Ord> Balancer<K> {
@@ -113,6 +127,8 @@ impl<K: Copy + Ord> Balancer<K> {
             chosen_at: None,
             call_interval: 0.0,
             overflowed: 0.0,
+            round_robin: RoundRobinFallback::default(),
+            operations: FailingOperations::new(),
         }
     }
 
@@ -129,32 +145,42 @@ impl<K: Copy + Ord> Balancer<K> {
         now: Instant,
         random: [f64; 4],
     ) -> Option<BalancerChoice<K>> {
+        self.select(candidates, None, now, random)
+    }
+
+    fn select(
+        &mut self,
+        candidates: &[EndpointCandidate<K>],
+        operation: Option<OperationKey>,
+        now: Instant,
+        random: [f64; 4],
+    ) -> Option<BalancerChoice<K>> {
         self.track(candidates, now);
         if let [candidate] = candidates
             && let Some(choice) = self.single(candidate, now)
         {
             return Some(choice);
         }
-        self.choose_weighted(candidates, now, random)
+        self.choose_weighted(candidates, operation, now, random)
     }
 
-    /// Like [`choose`](Self::choose), for a call whose `candidates` lack the endpoints of a number
-    /// of `evacuations`. During a ramp, such calls alternate with others, which must neither see a
-    /// tier fail nor make up for the calls that an endpoint has missed.
-    pub fn choose_evacuated(
+    /// Like [`choose`](Self::choose), for a particular call. During a ramp, those that follow an
+    /// evacuation alternate with others, which must neither see a tier fail nor make up for the
+    /// calls that an endpoint has missed.
+    pub fn choose_for(
         &mut self,
-        evacuations: u8,
+        CallAttributes { evacuations, operation }: CallAttributes,
         candidates: &[EndpointCandidate<K>],
         now: Instant,
         random: [f64; 4],
     ) -> Option<BalancerChoice<K>> {
         if evacuations == 0 {
-            return self.choose(candidates, now, random);
+            return self.select(candidates, operation, now, random);
         }
         let own = self.evacuation_spillovers.remove(&evacuations);
         let own = own.unwrap_or_else(|| self.spillover.reset());
         let usual = std::mem::replace(&mut self.spillover, own);
-        let choice = self.choose(candidates, now, random);
+        let choice = self.select(candidates, operation, now, random);
         let own = std::mem::replace(&mut self.spillover, usual);
         self.evacuation_spillovers.insert(evacuations, own);
         let tier = choice?.tier;
@@ -171,6 +197,7 @@ impl<K: Copy + Ord> Balancer<K> {
     fn choose_weighted(
         &mut self,
         candidates: &[EndpointCandidate<K>],
+        operation: Option<OperationKey>,
         now: Instant,
         random: [f64; 4],
     ) -> Option<BalancerChoice<K>> {
@@ -189,15 +216,30 @@ impl<K: Copy + Ord> Balancer<K> {
         let mut at = self.pick_of_two(candidates, &open, now, [random[1], random[2]])?;
         let preferred = candidates.get(at)?.tier;
         let mut overflow = None;
-        if (!trial || self.call_interval > RARE_CALL_INTERVAL)
+        // the low digits are independent of the first draw
+        let redraw = [random[1], random[2]].map(|value| (value * 65_536.0).fract());
+        let in_turn = if trial { None } else { self.next_in_turn(candidates, &eligible, at, now) };
+        if let Some(next) = in_turn {
+            at = next;
+            overflow = Some(OverflowCause::Overloaded);
+        } else if (!trial || self.call_interval > RARE_CALL_INTERVAL)
             && let Some((cheaper, cause)) = self.overflow(candidates, &eligible, at, now, random[3])
         {
-            // the low digits are independent of the first draw
-            let random = [random[1], random[2]].map(|value| (value * 65_536.0).fract());
             at =
-                self.pick_of_two(candidates, &prefer_connected(candidates, cheaper), now, random)?;
+                self.pick_of_two(candidates, &prefer_connected(candidates, cheaper), now, redraw)?;
             trial = eligible.is_due(at);
-            overflow = (candidates.get(at)?.tier > preferred).then_some(cause);
+            overflow = Some(cause);
+        }
+        if !trial
+            && let Some(operation) = operation
+            && let Some(others) = self.others_for(operation, candidates, &eligible, at, now)
+        {
+            at =
+                self.pick_of_two(candidates, &prefer_connected(candidates, others), now, redraw)?;
+            overflow = Some(OverflowCause::Failing);
+        }
+        if candidates.get(at)?.tier <= preferred {
+            overflow = None;
         }
         self.overflowed += (f64::from(overflow.is_some()) - self.overflowed) * OVERFLOW_WEIGHT;
         let overflowed = (self.overflowed * 100.0).round() / 100.0;
@@ -219,35 +261,10 @@ impl<K: Copy + Ord> Balancer<K> {
             spilled: (1.0 - near * (1.0 - overflowed)).max(0.0),
             trial,
             overflow,
+            operation,
+            is_in_turn: in_turn.is_some(),
             call: endpoint.load.begin(),
         })
-    }
-
-    /// The candidates that should get the call instead of the one at the index `preferred`.
-    fn overflow(
-        &self,
-        candidates: &[EndpointCandidate<K>],
-        eligible: &Eligibility,
-        preferred: usize,
-        now: Instant,
-        random: f64,
-    ) -> Option<(Vec<usize>, OverflowCause)> {
-        let alternative = |at: usize| {
-            let candidate = candidates.get(at)?;
-            let load = &self.endpoints.get(&candidate.key)?.load;
-            Some(Alternative { at, tier: candidate.tier, load })
-        };
-        let from = alternative(preferred)?;
-        if !CostComparison::is_needed(from.load, now) {
-            return None;
-        }
-        let others: Vec<_> =
-            eligible.overflow_targets(candidates, preferred).filter_map(alternative).collect();
-        let (shortest, longest) = QUEUE_MEMORY_SECONDS;
-        let pace = pace(from.load.report.baseline);
-        let memory =
-            (self.call_interval * QUEUE_MEMORY_CALLS).clamp(shortest * pace, longest * pace);
-        CostComparison::new(from, &others, memory, self.call_interval, now).decide(random)
     }
 
     /// Fast path for a single healthy candidate whose tier already has all the load.
@@ -279,6 +296,8 @@ impl<K: Copy + Ord> Balancer<K> {
             spilled: 0.0,
             trial: false,
             overflow: None,
+            operation: None,
+            is_in_turn: false,
             call: endpoint.load.begin(),
         })
     }
@@ -380,6 +399,7 @@ impl<K: Copy + Ord> Balancer<K> {
     /// Records that a selected connection ended or was never established. A trial without a result
     /// is repeated with another connection.
     pub fn ended(&mut self, choice: &BalancerChoice<K>, outcome: CallOutcome, now: Instant) {
+        self.record_for_diversion(choice, outcome, now);
         let Some(endpoint) = self.endpoints.get_mut(&choice.key) else { return };
         if choice.trial && outcome == CallOutcome::Succeeded {
             endpoint.load.end_outage();
@@ -547,55 +567,4 @@ impl<K: Copy + Ord> Balancer<K> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::EndpointFault;
-    use proptest::prelude::*;
-
-    /// Steps between two choices of the only endpoint: whether it is healthy and reachable, the
-    /// fault of the last connection, and the elapsed milliseconds.
-    fn history() -> impl Strategy<Value = Vec<(bool, bool, Option<EndpointFault>, u64)>> {
-        let fault = prop_oneof![
-            4 => Just(None), 1 => Just(Some(EndpointFault::Refused)),
-            1 => Just(Some(EndpointFault::Broken))
-        ];
-        let step = (prop::bool::weighted(0.9), prop::bool::weighted(0.9), fault, 0u64..4000);
-        prop::collection::vec(step, 1..60)
-    }
-
-    proptest! {
-        #[test]
-        fn the_single_endpoint_fast_path_matches_weighted_choice(
-            history in history(), saturated in prop::option::of(1u32..4)
-        ) {
-            let settings = BalancerSettings {
-                spill_in_flight: saturated, ..BalancerSettings::default()
-            };
-            let [mut short, mut long] = [(); 2].map(|()| Balancer::new(settings, 1.0));
-            let mut now = Instant::now();
-            for (healthy, reachable, fault, passes) in history {
-                let tier = LocalityTier { last_resort: false, distance: 0, path: 0, stale: false };
-                let only = [
-                    EndpointCandidate {
-                        key: 1, tier, weight: 3, healthy, reachable, connected: true, tried: false,
-                        takes_overflow: true
-                    }
-                ];
-                long.track(&only, now);
-                let choice = short.choose(&only, now, [0.5; 4]).unwrap();
-                prop_assert_eq!(Some(choice), long.choose_weighted(&only, now, [0.5; 4]));
-                for balancer in [&mut short, &mut long] {
-                    match fault {
-                        Some(fault) => drop(balancer.failed(1, fault, now, now, 0.5)),
-                        None => balancer.accepted(1, Duration::from_millis(passes), now),
-                    }
-                    if passes % 2 == 0 {
-                        balancer.ended(&choice, CallOutcome::Unknown, now);
-                    }
-                }
-                prop_assert_eq!(format!("{short:?}"), format!("{long:?}"));
-                now += Duration::from_millis(passes);
-            }
-        }
-    }
-}
+mod tests;

@@ -110,8 +110,8 @@ impl EndpointLoad {
         }
     }
 
-    /// Counts a timeout after `seconds` as load, if the queue explains it. As a failure, it would keep
-    /// all calls away long after the queue is gone, and they would overload the next endpoint.
+    /// Counts a timeout after `seconds` as load, if the queue explains it. As a failure, it would
+    /// keep all calls away long after the queue is gone, and they would overload the next endpoint.
     pub(crate) fn record_timeout(&mut self, seconds: f64, now: Instant) {
         if self.is_queue_too_long && self.sends_reports && self.age(now) < seconds * MAX_BACKLOG {
             self.timed_out = Some((now, seconds));
@@ -179,6 +179,19 @@ impl EndpointLoad {
             self.failures = FailureRate::default();
             self.successes_since_failure = None;
         }
+    }
+
+    /// Whether few of the latest calls have failed.
+    pub(crate) fn mostly_succeeds(&self) -> bool {
+        self.history.count_ones() < FEW_FAILURES
+    }
+
+    /// Whether round robin may use it: it has no queue, and does not fail every call.
+    pub(crate) fn takes_turns(&self, now: Instant) -> bool {
+        let waiting = self.waiting((-self.age(now)).exp());
+        waiting * self.report.delay_per_call <= self.report.baseline
+            && self.shed_risk(waiting) == 0.0
+            && self.history.trailing_ones() < FEW_FAILURES
     }
 
     pub(crate) fn has_report(&self) -> bool {

@@ -38,7 +38,9 @@ mod suspect_clusters;
 mod tier;
 mod traffic_class;
 
-pub use balancer::{Balancer, BalancerChoice, EndpointCandidate, OverflowCause};
+pub use balancer::{
+    Balancer, BalancerChoice, CallAttributes, EndpointCandidate, OperationKey, OverflowCause,
+};
 pub use load_estimator::{CallOutcome, LoadEstimator, WaitingCall};
 pub use load_report::LoadReport;
 pub use outlier_detection::{Ejection, EndpointFault};

@@ -2,6 +2,7 @@
 
 mod queue;
 mod quota;
+mod rate_limit;
 mod shed_limit;
 
 use crate::failure_rate::FailureRate;
@@ -9,6 +10,7 @@ use crate::load_report::LoadReport;
 use crate::pace::pace;
 use queue::QueueDetector;
 use quota::QuotaDetector;
+use rate_limit::RateLimitDetector;
 use shed_limit::ShedLimit;
 use std::time::{Duration, Instant};
 
@@ -49,6 +51,7 @@ impl CallOutcome {
 pub struct WaitingCall {
     /// The number of calls that were waiting when it arrived.
     pub(crate) ahead: u32,
+    is_in_burst: bool,
 }
 
 /// Estimates the load on one port of an endpoint. The server's sidecar runs it on the calls of all
@@ -61,6 +64,7 @@ pub struct LoadEstimator {
     queue: QueueDetector,
     limit: ShedLimit,
     quota: QuotaDetector,
+    rate_limit: RateLimitDetector,
     failures: FailureRate,
     local_callers_until: Option<Instant>,
 }
@@ -68,9 +72,14 @@ pub struct LoadEstimator {
 impl LoadEstimator {
     /// Counts a new call, until [`finish`](Self::finish).
     pub fn begin(&mut self) -> WaitingCall {
-        let call = WaitingCall { ahead: self.waiting };
+        let call = WaitingCall { ahead: self.waiting, is_in_burst: false };
         self.waiting = self.waiting.saturating_add(1);
         call
+    }
+
+    /// Like [`begin`](Self::begin), for an estimator that sees the arrivals of all callers.
+    pub fn arrive(&mut self, now: Instant) -> WaitingCall {
+        WaitingCall { is_in_burst: self.rate_limit.record_arrival(now), ..self.begin() }
     }
 
     /// Records that a caller is in the endpoint's own cluster.
@@ -122,6 +131,10 @@ impl LoadEstimator {
         if outcome.is_error() && !is_explained {
             self.failures.record(true, now);
         }
+        let is_shed = matches!(outcome, CallOutcome::Throttled | CallOutcome::Unavailable);
+        if is_shed && !is_explained {
+            self.rate_limit.record_rejection(call.is_in_burst, now);
+        }
         LoadReport { is_explained, ..self.report(now) }
     }
 
@@ -163,6 +176,7 @@ impl LoadEstimator {
             calls: (self.failures.calls + 0.5) as u8,
             is_explained: false,
             has_local_callers: self.local_callers_until > Some(now),
+            sheds_bursts: self.rate_limit.is_detected(now),
         }
     }
 }

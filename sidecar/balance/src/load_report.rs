@@ -7,6 +7,7 @@ pub(crate) const MAX_LATENCY: Duration = Duration::from_secs(600);
 
 const IS_EXPLAINED: u8 = 1;
 const HAS_LOCAL_CALLERS: u8 = 2;
+const SHEDS_BURSTS: u8 = 4;
 
 /// The load on one port of an endpoint, from all its callers. Times are in seconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -29,11 +30,17 @@ pub struct LoadReport {
     pub is_explained: bool,
     /// The endpoint has callers in its own cluster.
     pub(crate) has_local_callers: bool,
+    /// The application has recently shed calls because they arrived too quickly.
+    pub(crate) sheds_bursts: bool,
 }
 
 impl LoadReport {
     /// The length of the encoding.
     pub const LENGTH: usize = 21;
+
+    pub(crate) fn failure_rate(&self) -> f64 {
+        f64::from(self.failures) / f64::from(self.calls.max(1))
+    }
 
     /// Encodes the fields in their order: big-endian, with times in microseconds.
     #[expect(clippy::cast_possible_truncation, reason = "the cast saturates")]
@@ -48,7 +55,8 @@ impl LoadReport {
         bytes[18] = self.failures;
         bytes[19] = self.calls;
         bytes[20] = (u8::from(self.is_explained) * IS_EXPLAINED)
-            | (u8::from(self.has_local_callers) * HAS_LOCAL_CALLERS);
+            | (u8::from(self.has_local_callers) * HAS_LOCAL_CALLERS)
+            | (u8::from(self.sheds_bursts) * SHEDS_BURSTS);
         bytes
     }
 
@@ -66,6 +74,7 @@ impl LoadReport {
             calls: bytes[19],
             is_explained: bytes[20] & IS_EXPLAINED != 0,
             has_local_callers: bytes[20] & HAS_LOCAL_CALLERS != 0,
+            sheds_bursts: bytes[20] & SHEDS_BURSTS != 0,
         }
     }
 }
@@ -87,6 +96,7 @@ mod tests {
             calls: 5,
             is_explained: false,
             has_local_callers: true,
+            sheds_bursts: false,
         };
         let bytes = [0, 0, 1, 2, 0, 0, 3, 232, 0, 0, 1, 0, 0, 0, 0, 9, 1, 44, 4, 5, 2];
         assert_eq!(report.encode(), bytes);

@@ -2,7 +2,7 @@
 
 use super::request_wait::RequestWait;
 use crate::load_balancing::{refusal_outcome, status_outcome};
-use causeway_balance::CallOutcome;
+use causeway_balance::{CallOutcome, OperationKey};
 use causeway_http::{HttpRefusal, REASON, RefusingHop, RequestHead, content_length, is_grpc};
 use causeway_model::{MaybeKnown, ReasonCode, ServiceName};
 use http::header::{HOST, REFERER, UPGRADE, USER_AGENT};
@@ -93,6 +93,10 @@ impl HttpLogFields {
         if self.is_grpc && status.is_some() {
             self.grpc_status = status;
         }
+    }
+
+    pub(crate) fn operation(&self) -> OperationKey {
+        OperationKey::of_request(self.method.as_str(), &self.path)
     }
 
     /// What the response so far says about the endpoint.

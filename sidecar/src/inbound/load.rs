@@ -52,7 +52,13 @@ impl ApplicationLoad {
         if matches!(source, LoadSource::Local(_)) {
             estimator.record_local_caller(began);
         }
-        Some(MeasuredRequest { load: self, index, caller, began, waiting: Some(estimator.begin()) })
+        Some(MeasuredRequest {
+            load: self,
+            index,
+            caller,
+            began,
+            waiting: Some(estimator.arrive(began)),
+        })
     }
 }
 

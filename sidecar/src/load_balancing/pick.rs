@@ -4,7 +4,9 @@ use super::fault::relay_end_fault;
 use super::port_balancer::PortBalancer;
 use crate::peer::PeerTarget;
 use crate::quic_stream::RelayEnd;
-use causeway_balance::{BalancerChoice, CallOutcome, EndpointCandidate, EndpointFault, LoadReport};
+use causeway_balance::{
+    BalancerChoice, CallAttributes, CallOutcome, EndpointCandidate, EndpointFault, LoadReport,
+};
 use causeway_model::ReasonCode;
 use causeway_telemetry::FailureReason;
 use causeway_wire::telemetry::ResponsibleParty;
@@ -55,14 +57,14 @@ pub(crate) struct EndpointPick {
 }
 
 impl EndpointPick {
-    /// Picks among `candidates`, which a number of `evacuations` have reduced.
+    /// Picks among `candidates` for `call`.
     pub(crate) fn new(
         balancer: &Arc<PortBalancer>,
         candidates: &[EndpointCandidate<PeerTarget>],
-        evacuations: u8,
+        call: CallAttributes,
         counting: ByteCounting,
     ) -> Option<Self> {
-        let choice = balancer.choose(candidates, evacuations)?;
+        let choice = balancer.choose(candidates, call)?;
         let timed = counting == ByteCounting::Live;
         let (responded, closed_early, failed) = Default::default();
         let balancer = Arc::clone(balancer);
@@ -297,7 +299,13 @@ mod tests {
             tried: false,
             takes_overflow: true,
         };
-        let pick = EndpointPick::new(balancer, &[candidate], 0, ByteCounting::Live).unwrap();
+        let pick = EndpointPick::new(
+            balancer,
+            &[candidate],
+            CallAttributes::default(),
+            ByteCounting::Live,
+        )
+        .unwrap();
         pick.first_byte_sent();
         pick
     }

@@ -3,8 +3,8 @@
 use crate::metrics::{BalanceMetrics, PortBalancerMetrics};
 use crate::peer::PeerTarget;
 use causeway_balance::{
-    Balancer, BalancerChoice, BalancerSettings, CallOutcome, EndpointCandidate, EndpointFault,
-    LoadReport, TrafficClass, TrafficVolume,
+    Balancer, BalancerChoice, BalancerSettings, CallAttributes, CallOutcome, EndpointCandidate,
+    EndpointFault, LoadReport, TrafficClass, TrafficVolume,
 };
 use causeway_model::{PortKey, ServiceName};
 use causeway_policy::route::CompiledRule;
@@ -141,11 +141,11 @@ impl PortBalancer {
     pub(super) fn choose(
         &self,
         candidates: &[EndpointCandidate<PeerTarget>],
-        evacuations: u8,
+        call: CallAttributes,
     ) -> Option<BalancerChoice<PeerTarget>> {
         let random = rand::random();
         let mut balancer = self.balancer.lock();
-        let choice = balancer.choose_evacuated(evacuations, candidates, Instant::now(), random)?;
+        let choice = balancer.choose_for(call, candidates, Instant::now(), random)?;
         let ejected = balancer.ejected();
         drop(balancer);
         self.counts.set_ejected(ejected);

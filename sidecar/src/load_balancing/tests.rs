@@ -40,7 +40,7 @@ fn line(balances: &LoadBalancers, port: u16, targets: &[PeerTarget]) -> Arc<Port
         takes_overflow: true,
     };
     let candidates: Vec<_> = targets.iter().map(candidate).collect();
-    drop(EndpointPick::new(&line, &candidates, 0, ByteCounting::Live).unwrap());
+    drop(EndpointPick::new(&line, &candidates, Default::default(), ByteCounting::Live).unwrap());
     line
 }
 

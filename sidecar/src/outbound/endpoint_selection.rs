@@ -14,7 +14,7 @@ use crate::load_balancing::{ByteCounting, EndpointPick, LoadBalancers, PortBalan
 use crate::metrics::SidecarMetrics;
 use crate::peer::{LocalIngress, PeerConnection, PeerTarget};
 use crate::routing::OutboundRoute;
-use causeway_balance::{LocalityTier, TrafficClass};
+use causeway_balance::{CallAttributes, LocalityTier, TrafficClass};
 use causeway_control::BalancingWatch;
 use causeway_model::{ClusterId, EvacuatedShares, Protocol, SpillReason};
 use causeway_policy::route::weighted_rendezvous;
@@ -303,10 +303,14 @@ impl EndpointPicker {
             has_affinity = bound.is_some(),
             "considering endpoints"
         );
+        let operation = match &access.http {
+            Some(http) if offered.len() > 1 => Some(http.operation()),
+            _ => None,
+        };
         let pick = EndpointPick::new(
             balancer,
             bound.as_ref().map_or(offered, std::slice::from_ref),
-            evacuations,
+            CallAttributes { evacuations, operation },
             counting,
         )?;
         let choice = pick.choice();

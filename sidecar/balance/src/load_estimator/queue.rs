@@ -147,7 +147,7 @@ impl QueueDetector {
         }
     }
 
-    /// A slow call was not in a queue if others had no delay meanwhile, or have overtaken it by far.
+    /// A slow call was not queued if others had no delay meanwhile, or have overtaken it by far.
     fn is_long_poll(&self, latency: f64, now: Instant) -> bool {
         let is_very_slow =
             latency >= LONG_POLL_SECONDS && self.updated.is_some() && !self.is_standing(now);

@@ -1,6 +1,8 @@
 //! Calls that follow an evacuation do not change where the others go.
 
-use causeway_balance::{Balancer, BalancerSettings, CallOutcome, EndpointCandidate, LocalityTier};
+use causeway_balance::{
+    Balancer, BalancerSettings, CallAttributes, CallOutcome, EndpointCandidate, LocalityTier,
+};
 use causeway_model::splitmix64;
 use std::time::{Duration, Instant};
 
@@ -26,7 +28,8 @@ fn remaining(percent: u64, distance: u8) -> u64 {
         let evacuations = u8::from(draw(0) < percent);
         let random = [1, 2, 3, 3].map(|index| draw(index) as f64 / 100.0);
         let candidates = &all[usize::from(evacuations)..];
-        if let Some(choice) = balancer.choose_evacuated(evacuations, candidates, now, random) {
+        let call = CallAttributes { evacuations, operation: None };
+        if let Some(choice) = balancer.choose_for(call, candidates, now, random) {
             balancer.ended(&choice, CallOutcome::Unknown, now);
             count += u64::from(choice.key == 0);
         }

@@ -9,7 +9,7 @@ mod small_servers;
 
 use engine::{Policy, simulate};
 use measures::{Timeline, best_assignment};
-use scenario::{INCIDENT, SECONDS, SITUATIONS, Scenario, Situation, VARIANTS};
+use scenario::{INCIDENT, SECONDS, SITUATIONS, Scenario, Situation, VARIANTS, Variant};
 use std::fmt::Debug;
 use std::ops::Range;
 
@@ -48,6 +48,12 @@ impl Summary {
                 5.0
             }
             Situation::Calm | Situation::LongPolls | Situation::Quota => 1.0,
+            // each client learns from its own few results that other places fail too
+            Situation::CommonError
+                if matches!(scenario.variant, Variant::NoReports | Variant::SlowResponses) =>
+            {
+                35.0
+            }
             // each client has to try other places to learn that they are no better
             Situation::SlowDatabase | Situation::CommonError => 10.0,
             _ => 100.0,

@@ -2,8 +2,8 @@
 
 use crate::world::{REMOTE, Random, ZONE, ms};
 use causeway_balance::{
-    Balancer, BalancerSettings, CallOutcome, EndpointCandidate, LoadEstimator, LoadReport,
-    LocalityTier, OverflowCause,
+    Balancer, BalancerSettings, CallAttributes, CallOutcome, EndpointCandidate, LoadEstimator,
+    LoadReport, LocalityTier, OperationKey, OverflowCause,
 };
 use std::time::Instant;
 
@@ -139,4 +139,33 @@ fn an_endpoint_that_refuses_the_caller_attracts_no_calls() {
         let count = refused(EndpointCandidate { tier, ..FAR });
         assert!((1..most).contains(&count), "{tier:?}: {count}");
     }
+}
+
+#[test]
+fn an_operation_that_fails_only_nearby_moves_alone_and_returns() {
+    let mut balancer = Balancer::new(BalancerSettings::default(), 1.0);
+    let mut random = Random::new(0);
+    let mut now = Instant::now();
+    let mut moved_in_a_minute = |is_broken: bool| {
+        let mut moved = [0; 3];
+        for (id, kind) in [0, 1, 1, 0, 1, 1, 0, 1, 1, 2].repeat(150).into_iter().enumerate() {
+            let path = format!("/{}/{id}", ["fails-everywhere", "works", "buy"][kind]);
+            let operation = Some(OperationKey::of_request("POST", &path));
+            let call = CallAttributes { evacuations: 0, operation };
+            let choice = balancer.choose_for(call, &[NEAR, FAR], now, random.draws()).unwrap();
+            let fails = kind == 0 || (kind == 2 && is_broken && choice.key == NEAR.key);
+            let outcome = if fails { CallOutcome::Failed } else { CallOutcome::Succeeded };
+            now += ms(40);
+            let outcome = balancer.end_wait(&choice, outcome, ms(10), None, now);
+            balancer.ended(&choice, outcome, now);
+            moved[kind] += choice.key as usize;
+        }
+        moved
+    };
+    moved_in_a_minute(false);
+    let moved = moved_in_a_minute(true);
+    assert!(moved[2] >= 135 && moved[0] + moved[1] < 50, "{moved:?}");
+    moved_in_a_minute(false);
+    let moved = moved_in_a_minute(false);
+    assert!(moved.iter().sum::<usize>() < 50, "{moved:?}");
 }

@@ -202,7 +202,7 @@ impl<'a> Engine<'a> {
         if choice.tier != REMOTE {
             estimator.record_local_caller(now);
         }
-        self.calls[index].waiting = Some(estimator.begin());
+        self.calls[index].waiting = Some(estimator.arrive(now));
         let round_trip = Duration::from_secs_f64(2.0 * self.calls[index].one_way);
         self.balancers[client].accepted(server, round_trip, now);
         if self.scenario.variant == Variant::EarlyHead && delay > AT_ONCE {

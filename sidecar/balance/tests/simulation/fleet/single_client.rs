@@ -58,7 +58,7 @@ fn only_the_excess_leaves_and_it_returns() {
 
 #[test]
 fn any_kind_of_queue_survives_twice_its_capacity() {
-    for variant in VARIANTS.into_iter().filter(|variant| *variant != Variant::ShedsByRate) {
+    for variant in VARIANTS {
         for seed in 0..SEEDS {
             let cache_hits =
                 if variant == Variant::CacheHits { 0.3 + 0.1 * seed as f64 } else { 0.0 };

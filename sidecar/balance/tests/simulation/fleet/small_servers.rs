@@ -1,7 +1,7 @@
 //! One caller and one small server per zone. A few waiting calls are enough for timeouts.
 
 use super::engine::{Policy, simulate};
-use super::scenario::{ClientSpec, INCIDENT, Scenario, ServerSpec, Situation};
+use super::scenario::{ClientSpec, INCIDENT, Scenario, ServerSpec, Situation, Variant};
 use crate::world::Random;
 use causeway_balance::CallOutcome;
 
@@ -52,6 +52,15 @@ fn a_queue_of_few_slow_calls_overflows() {
 #[test]
 fn short_deadlines_do_not_move_all_calls_at_once() {
     assert_matches_random(&Scenario { timeout: 0.3, ..scenario(2, 0.1, 5.0, 35.0) }, 3);
+}
+
+#[test]
+fn rate_limits_of_all_servers_are_used_evenly() {
+    for (clients, rate) in [(1, 25.0), (1, 40.0), (1, 50.0), (10, 4.0)] {
+        let mut scenario = scenario(1, 0.045, rate / 8.0, rate);
+        scenario.clients = vec![scenario.clients[0].clone(); clients];
+        assert_matches_random(&Scenario { variant: Variant::ShedsByRate, ..scenario }, 3);
+    }
 }
 
 #[test]
