@@ -59,6 +59,8 @@ pub struct EndpointCandidate<K> {
     /// It may get calls because other endpoints are overloaded or answer with errors. If not, it
     /// only takes them from endpoints in its tier that have the same restriction.
     pub takes_overflow: bool,
+    /// A hash of its access policies, if it has any. Its calls only overflow to the same ones.
+    pub policy_digest: Option<[u8; 8]>,
 }
 
 /// The selected endpoint.
@@ -219,8 +221,9 @@ impl<K: Copy + Ord> Balancer<K> {
         // the low digits are independent of the first draw
         let redraw = [random[1], random[2]].map(|value| (value * 65_536.0).fract());
         let in_turn = if trial { None } else { self.next_in_turn(candidates, &eligible, at, now) };
-        if let Some(next) = in_turn {
-            at = next;
+        let is_in_turn = in_turn.is_some();
+        if let Some(tier) = in_turn {
+            at = self.pick_of_two(candidates, &prefer_connected(candidates, tier), now, redraw)?;
             overflow = Some(OverflowCause::Overloaded);
         } else if (!trial || self.call_interval > RARE_CALL_INTERVAL)
             && let Some((cheaper, cause)) = self.overflow(candidates, &eligible, at, now, random[3])
@@ -262,7 +265,7 @@ impl<K: Copy + Ord> Balancer<K> {
             trial,
             overflow,
             operation,
-            is_in_turn: in_turn.is_some(),
+            is_in_turn,
             call: endpoint.load.begin(),
         })
     }
@@ -393,13 +396,15 @@ impl<K: Copy + Ord> Balancer<K> {
                 other.outlier.shorten_if_hung(wait);
             }
         }
-        outcome
+        if is_client_error { CallOutcome::ClientError } else { outcome }
     }
 
     /// Records that a selected connection ended or was never established. A trial without a result
     /// is repeated with another connection.
     pub fn ended(&mut self, choice: &BalancerChoice<K>, outcome: CallOutcome, now: Instant) {
         self.record_for_diversion(choice, outcome, now);
+        let outcome =
+            if outcome == CallOutcome::ClientError { CallOutcome::Succeeded } else { outcome };
         let Some(endpoint) = self.endpoints.get_mut(&choice.key) else { return };
         if choice.trial && outcome == CallOutcome::Succeeded {
             endpoint.load.end_outage();

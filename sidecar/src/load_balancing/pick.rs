@@ -298,6 +298,7 @@ mod tests {
             connected: true,
             tried: false,
             takes_overflow: true,
+            policy_digest: None,
         };
         let pick = EndpointPick::new(
             balancer,

@@ -38,6 +38,7 @@ fn line(balances: &LoadBalancers, port: u16, targets: &[PeerTarget]) -> Arc<Port
         connected: true,
         tried: false,
         takes_overflow: true,
+        policy_digest: None,
     };
     let candidates: Vec<_> = targets.iter().map(candidate).collect();
     drop(EndpointPick::new(&line, &candidates, Default::default(), ByteCounting::Live).unwrap());

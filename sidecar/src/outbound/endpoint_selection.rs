@@ -266,7 +266,6 @@ impl EndpointPicker {
         // a connection, or a client with affinity, would stay away long after the load has passed
         let may_leave_cluster =
             access.http.as_ref().is_some_and(|http| !http.is_tunnel) || route.tcp_overflow;
-        let nearest = found.iter().map(|(candidate, _)| candidate).find(|one| one.healthy);
         let offer = |(candidate, peer): &PooledCandidate<'_>| BalancerCandidate {
             key: candidate.target,
             tier: candidate.tier,
@@ -275,8 +274,8 @@ impl EndpointPicker {
             reachable: !self.balancers.is_suspect(candidate.target.cluster()),
             connected: peer.is_some() || self.in_process(candidate.target).is_some(),
             tried: tried.contains(&candidate.target),
+            policy_digest: candidate.offer.policy_digest.map(|digest| digest.0),
             takes_overflow: rules.affinity_seconds == 0
-                && nearest.is_none_or(|nearest| !candidate.offer.lacks_policies_of(nearest.offer))
                 && (may_leave_cluster || self.balancers.is_own(candidate.target.cluster())),
         };
         let mut all: Vec<_> = found.iter().map(offer).collect();

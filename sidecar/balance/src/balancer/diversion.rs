@@ -42,15 +42,17 @@ impl<K: Copy + Ord> Balancer<K> {
         CostComparison::new(from, &others, memory, self.call_interval, now).decide(random)
     }
 
-    /// The candidate whose turn it is, if round robin is in use.
+    /// The candidates of the tier whose turn it is, if round robin is in use. A tier has a turn for
+    /// each endpoint.
     pub(super) fn next_in_turn(
         &mut self,
         candidates: &[EndpointCandidate<K>],
         eligible: &Eligibility,
         preferred: usize,
         now: Instant,
-    ) -> Option<usize> {
+    ) -> Option<Vec<usize>> {
         let turn = self.round_robin.next_turn(now)?;
+        let own = &self.endpoints.get(&candidates[preferred].key)?.load;
         let has_room = |at: &usize| {
             let endpoint = self.endpoints.get(&candidates[*at].key);
             eligible.available(*at)
@@ -59,13 +61,17 @@ impl<K: Copy + Ord> Balancer<K> {
                     let is_reserved = candidates[*at].tier.is_remote()
                         && report.has_local_callers
                         && report.sheds_bursts;
-                    endpoint.load.takes_turns(now) && !is_reserved
+                    endpoint.load.takes_turns(now)
+                        && !is_reserved
+                        && endpoint.load.added_refusals(own, now) == 0.0
                 })
         };
         let targets = eligible.overflow_targets(candidates, preferred);
         let mut all: Vec<usize> = targets.chain([preferred]).filter(has_room).collect();
         all.sort_unstable();
-        all.get(turn.checked_rem(all.len())?).copied()
+        let tier = candidates[all[turn.checked_rem(all.len())?]].tier;
+        all.retain(|at| candidates[*at].tier == tier);
+        Some(all)
     }
 
     /// The nearest candidates that may serve `operation`, if the one at `chosen` keeps failing it.

@@ -139,7 +139,11 @@ impl Eligibility {
             } else {
                 to.takes_overflow && !to.tier.stale && !to.tier.last_resort
             };
-            is_allowed && *at != preferred && (self.available(*at) || self.is_due(*at)) && !to.tried
+            is_allowed
+                && (from.policy_digest.is_none() || from.policy_digest == to.policy_digest)
+                && *at != preferred
+                && (self.available(*at) || self.is_due(*at))
+                && !to.tried
         })
     }
 

@@ -66,7 +66,7 @@ impl RoundRobinFallback {
     /// Records a report of a preferred endpoint. It spares each of many callers from having its own
     /// calls shed first.
     pub(super) fn record_preferred(&mut self, report: &LoadReport, now: Instant) {
-        if report.sheds_bursts {
+        if report.sheds_bursts && report.failure_rate() > MAX_ALLOWED_RATE {
             self.begin(report.failure_rate(), now);
         }
     }

@@ -30,7 +30,7 @@ proptest! {
             let only = [
                 EndpointCandidate {
                     key: 1, tier, weight: 3, healthy, reachable, connected: true, tried: false,
-                    takes_overflow: true
+                    takes_overflow: true, policy_digest: None
                 }
             ];
             long.track(&only, now);

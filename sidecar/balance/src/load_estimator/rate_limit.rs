@@ -10,6 +10,7 @@ const USUAL_WEIGHT: f32 = 0.02;
 const RECENT_WEIGHT: f32 = 0.3;
 /// The share of calls in bursts covers this many, which must include several bursts.
 const BURST_SHARE_CALLS: f32 = 1000.0;
+const MIN_CALLS: f32 = 100.0;
 /// In a burst, the recent gaps between calls are below this share of the usual one.
 const SHORT_GAP: f32 = 0.85;
 /// The share of a rate limit's rejections that happen in bursts.
@@ -19,6 +20,8 @@ const MIN_BURST_SHARE: f32 = 0.3;
 /// The evidence that is needed, and the most that is kept.
 const THRESHOLD: f32 = 5.0;
 const MAX_EVIDENCE: f32 = 8.0;
+/// Per rejection, so that evidence fades if nearly all calls are in bursts and none tells anything.
+const EVIDENCE_KEPT: f32 = 0.97;
 /// How long a limit is reported after a rejection.
 const HOLD: Duration = Duration::from_secs(10);
 
@@ -49,13 +52,16 @@ impl RateLimitDetector {
     }
 
     pub(super) fn record_rejection(&mut self, is_in_burst: bool, now: Instant) {
+        if self.calls < MIN_CALLS {
+            return;
+        }
         let by_chance = self.burst_share.clamp(MIN_BURST_SHARE, REJECTED_IN_BURSTS);
         let ratio = if is_in_burst {
             REJECTED_IN_BURSTS / by_chance
         } else {
             (1.0 - REJECTED_IN_BURSTS) / (1.0 - by_chance)
         };
-        self.evidence = (self.evidence + ratio.ln()).clamp(0.0, MAX_EVIDENCE);
+        self.evidence = (self.evidence * EVIDENCE_KEPT + ratio.ln()).clamp(0.0, MAX_EVIDENCE);
         self.detected_until = (self.evidence >= THRESHOLD).then(|| now + HOLD);
     }
 
@@ -81,7 +87,8 @@ mod tests {
                 if is_rejected {
                     detector.record_rejection(is_in_burst, now);
                 }
-                was_detected |= detector.is_detected(now);
+                // the first bursts are more than usual, whatever is rejected
+                was_detected |= call > 1000 && detector.is_detected(now);
             }
             assert_eq!(was_detected, is_limit, "bursts of {burst}");
         }

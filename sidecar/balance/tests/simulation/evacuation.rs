@@ -17,6 +17,7 @@ fn remaining(percent: u64, distance: u8) -> u64 {
         connected: true,
         tried: false,
         takes_overflow: true,
+        policy_digest: None,
     };
     let all = [candidate(0, 0), candidate(1, distance)];
     let mut balancer = Balancer::new(BalancerSettings::default(), 1.0);

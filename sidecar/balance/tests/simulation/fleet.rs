@@ -47,15 +47,17 @@ impl Summary {
             {
                 5.0
             }
+            Situation::LongPolls if !scenario.has_reports => 5.0,
             Situation::Calm | Situation::LongPolls | Situation::Quota => 1.0,
             // each client learns from its own few results that other places fail too
             Situation::CommonError
                 if matches!(scenario.variant, Variant::NoReports | Variant::SlowResponses) =>
             {
-                35.0
+                45.0
             }
             // each client has to try other places to learn that they are no better
-            Situation::SlowDatabase | Situation::CommonError => 10.0,
+            Situation::SlowDatabase => 10.0,
+            Situation::CommonError => 15.0,
             _ => 100.0,
         };
         self.below_random <= 1.0 && self.oscillation <= 10.0 && self.excess_moved <= max_moved

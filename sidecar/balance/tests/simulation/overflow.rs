@@ -16,6 +16,7 @@ const NEAR: EndpointCandidate<u8> = EndpointCandidate {
     connected: true,
     tried: false,
     takes_overflow: true,
+    policy_digest: None,
 };
 const FAR: EndpointCandidate<u8> = EndpointCandidate { key: 1, tier: REMOTE, ..NEAR };
 

@@ -168,6 +168,7 @@ impl World {
             connected: true,
             tried: tried.contains(key),
             takes_overflow: true,
+            policy_digest: None,
         };
         self.servers.iter().map(candidate).collect()
     }

@@ -108,6 +108,7 @@ fn candidates(scenario: &Scenario, from: usize) -> Vec<EndpointCandidate<usize>>
         connected: true,
         tried: false,
         takes_overflow: true,
+        policy_digest: None,
     };
     (0..scenario.servers.len()).map(candidate).collect()
 }
