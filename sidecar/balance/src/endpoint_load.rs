@@ -8,6 +8,8 @@ use std::time::{Duration, Instant};
 const SAFE_UTILIZATION: f64 = 0.5;
 /// Reported failures concern other callers once this one has missed so many that were expected.
 const MAX_MISSED_FAILURES: f64 = 3.0;
+/// From this reported failure rate, an endpoint without a known rate limit has a fault.
+const FAULTY_RATE: f64 = 0.25;
 /// An assumed failure rate counts like this many results.
 const ASSUMED_CALLS: f64 = 10.0;
 /// Standard deviations between the count of failures and its lower bound.
@@ -186,12 +188,14 @@ impl EndpointLoad {
         self.history.count_ones() < FEW_FAILURES
     }
 
-    /// Whether round robin may use it: it has no queue, and does not fail every call.
+    /// Whether round robin may use it: it has no queue, and no fault.
     pub(crate) fn takes_turns(&self, now: Instant) -> bool {
         let waiting = self.waiting((-self.age(now)).exp());
         waiting * self.report.delay_per_call <= self.report.baseline
             && self.shed_risk(waiting) == 0.0
             && self.history.trailing_ones() < FEW_FAILURES
+            && (self.report.sheds_bursts
+                || self.reported_failures().lower_bound(CONFIDENCE, now) < FAULTY_RATE)
     }
 
     pub(crate) fn has_report(&self) -> bool {

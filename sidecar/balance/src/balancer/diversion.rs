@@ -119,12 +119,13 @@ impl<K: Copy + Ord> Balancer<K> {
             }
             return self.round_robin.record_in_turn(outcome.is_error(), now);
         }
-        let is_working = endpoint.load.mostly_succeeds();
-        if is_working && choice.overflow.is_none() && !endpoint.is_only_candidate {
+        // costs keep calls below a known limit on concurrency
+        let may_limit_rate = endpoint.load.mostly_succeeds() && endpoint.load.report.limit == 0;
+        if may_limit_rate && choice.overflow.is_none() && !endpoint.is_only_candidate {
             self.round_robin.record_preferred(&endpoint.load.report, now);
         }
         let is_shed = matches!(outcome, CallOutcome::Throttled | CallOutcome::Unavailable)
-            && is_working
+            && may_limit_rate
             && self.overflowed > SUBSTANTIAL_OVERFLOW;
         self.round_robin.record_by_cost(is_shed, now);
     }

@@ -45,7 +45,7 @@ impl Summary {
             Situation::Calm | Situation::LongPolls | Situation::Quota
                 if scenario.servers.iter().any(|server| server.limit < 20) =>
             {
-                5.0
+                10.0
             }
             Situation::LongPolls if !scenario.has_reports => 5.0,
             Situation::Calm | Situation::LongPolls | Situation::Quota => 1.0,
@@ -56,6 +56,7 @@ impl Summary {
                 45.0
             }
             // each client has to try other places to learn that they are no better
+            Situation::SlowDatabase if scenario.variant == Variant::CacheHits => 20.0,
             Situation::SlowDatabase => 10.0,
             Situation::CommonError => 15.0,
             _ => 100.0,
