@@ -193,9 +193,14 @@ impl EndpointLoad {
         let waiting = self.waiting((-self.age(now)).exp());
         waiting * self.report.delay_per_call <= self.report.baseline
             && self.shed_risk(waiting) == 0.0
-            && self.history.trailing_ones() < FEW_FAILURES
-            && (self.report.sheds_bursts
-                || self.reported_failures().lower_bound(CONFIDENCE, now) < FAULTY_RATE)
+            && !self.is_faulty(now)
+    }
+
+    /// Whether it fails more calls than a rate limit explains.
+    pub(crate) fn is_faulty(&self, now: Instant) -> bool {
+        self.history.trailing_ones() >= FEW_FAILURES
+            || (!self.report.sheds_bursts
+                && self.reported_failures().lower_bound(CONFIDENCE, now) >= FAULTY_RATE)
     }
 
     pub(crate) fn has_report(&self) -> bool {

@@ -52,6 +52,12 @@ impl<K: Copy + Ord> Balancer<K> {
         now: Instant,
     ) -> Option<Vec<usize>> {
         let turn = self.round_robin.next_turn(now)?;
+        // a fault nearby explains the rejections, and costs move fewer calls for it
+        let nearby = candidates.iter().filter(|one| one.tier == candidates[preferred].tier);
+        if nearby.filter_map(|one| self.endpoints.get(&one.key)).any(|one| one.load.is_faulty(now))
+        {
+            return None;
+        }
         let own = &self.endpoints.get(&candidates[preferred].key)?.load;
         let has_room = |at: &usize| {
             let endpoint = self.endpoints.get(&candidates[*at].key);
