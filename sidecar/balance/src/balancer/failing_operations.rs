@@ -34,7 +34,7 @@ impl OperationKey {
 
 /// An operation that has failed at an endpoint.
 #[derive(Debug)]
-struct Entry<K> {
+struct FailureStreak<K> {
     operation: OperationKey,
     endpoint: K,
     failed_at: Instant,
@@ -45,7 +45,7 @@ struct Entry<K> {
 }
 
 #[derive(Debug)]
-pub(super) struct FailingOperations<K>(Vec<Entry<K>>);
+pub(super) struct FailingOperations<K>(Vec<FailureStreak<K>>);
 
 impl<K: Copy + Eq> FailingOperations<K> {
     pub(super) fn new() -> Self {
@@ -76,7 +76,7 @@ impl<K: Copy + Eq> FailingOperations<K> {
             let least = (0..MAX_ENTRIES).min_by_key(rank).unwrap_or(0);
             self.0.swap_remove(least);
         }
-        self.0.push(Entry {
+        self.0.push(FailureStreak {
             operation,
             endpoint,
             failed_at: now,

@@ -24,7 +24,7 @@ const RETRY: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(
 
 /// One use of the fallback.
 #[derive(Debug)]
-struct Period {
+struct FallbackPeriod {
     until: Instant,
     allowed_rate: f64,
     excess_failures: f64,
@@ -33,7 +33,7 @@ struct Period {
 #[derive(Debug, Default)]
 pub(super) struct RoundRobinFallback {
     shed: FailureRate,
-    period: Option<Period>,
+    period: Option<FallbackPeriod>,
     setbacks: u32,
     retry_at: Option<Instant>,
     turn: usize,
@@ -84,7 +84,7 @@ impl RoundRobinFallback {
         if self.period.is_none() && self.retry_at <= Some(now) {
             let allowed_rate = (rate / 2.0).min(MAX_ALLOWED_RATE);
             self.period =
-                Some(Period { until: now + DURATION, allowed_rate, excess_failures: 0.0 });
+                Some(FallbackPeriod { until: now + DURATION, allowed_rate, excess_failures: 0.0 });
             self.shed = FailureRate::default();
         }
     }
