@@ -340,17 +340,15 @@ impl<K: Copy + Ord> Balancer<K> {
         random: f64,
     ) -> Option<Ejection> {
         let is_left_to_overflow = match fault {
-            EndpointFault::Hung => self.endpoints.get(&key)?.load.is_queue_too_long,
+            EndpointFault::Hung => self.timed_out(key, began, now),
             EndpointFault::Broken => self.fails_elsewhere(self.endpoints.get(&key)?, now),
             EndpointFault::Refused | EndpointFault::Unresponsive => false,
         };
         let endpoint = self.endpoints.get_mut(&key)?;
-        if fault == EndpointFault::Hung {
-            endpoint.load.record_timeout(now.saturating_duration_since(began).as_secs_f64(), now);
-        }
         // an ejection would move all calls instead of those that gain, but nothing else moves a
         // call with affinity
-        if is_left_to_overflow && endpoint.outlier.is_active() && !endpoint.is_only_candidate {
+        let must_eject = endpoint.is_only_candidate || self.settings.always_ejects;
+        if is_left_to_overflow && endpoint.outlier.is_active() && !must_eject {
             return None;
         }
         endpoint.outlier.failed(fault, began, now, random, &self.settings)
@@ -360,9 +358,13 @@ impl<K: Copy + Ord> Balancer<K> {
     fn fails_elsewhere(&self, endpoint: &EndpointStats, now: Instant) -> bool {
         let similar = endpoint.load.likely_failure_rate(now) * SIMILAR_FAILURES;
         let fails = |other: &EndpointStats| other.load.likely_failure_rate(now) > similar;
+        let takes_overflow = |other: &EndpointStats| {
+            other.overflow_tier.is_some()
+                && endpoint.policy_digest.is_none_or(|own| other.policy_digest == Some(own))
+        };
         let candidates = || self.endpoints.values().filter(|other| other.seen >= endpoint.seen);
         candidates().any(|other| other.overflow_tier != endpoint.overflow_tier && fails(other))
-            && candidates().all(|other| other.overflow_tier.is_some() || fails(other))
+            && candidates().all(|other| takes_overflow(other) || fails(other))
     }
 
     /// Records that a call no longer waits for its response head or first byte, after `elapsed`.
@@ -416,9 +418,11 @@ impl<K: Copy + Ord> Balancer<K> {
         }
     }
 
-    /// Whether the endpoint's reported queue explains why the last caller gave up.
-    pub fn is_queue_too_long(&self, key: K) -> bool {
-        self.endpoints.get(&key).is_some_and(|endpoint| endpoint.load.is_queue_too_long)
+    /// Records a timeout without ejecting the endpoint. Returns whether its queue explains it.
+    pub fn timed_out(&mut self, key: K, began: Instant, now: Instant) -> bool {
+        let Some(endpoint) = self.endpoints.get_mut(&key) else { return false };
+        endpoint.load.record_timeout(now.saturating_duration_since(began).as_secs_f64(), now);
+        endpoint.load.is_queue_too_long
     }
 
     /// Whether the endpoint may be connected to in advance: it is not ejected, or its ejection has
@@ -465,6 +469,7 @@ impl<K: Copy + Ord> Balancer<K> {
                 .or_insert_with(|| EndpointStats::new(now, others));
             endpoint.seen = now;
             endpoint.is_only_candidate = candidates.len() == 1;
+            endpoint.policy_digest = candidate.policy_digest;
             endpoint.overflow_tier =
                 (candidate.takes_overflow && !candidate.tier.stale).then_some(candidate.tier);
         }

@@ -43,6 +43,7 @@ pub(crate) struct EndpointStats {
     pub(crate) is_only_candidate: bool,
     /// Its tier then, unless it could take no overflow.
     pub(crate) overflow_tier: Option<LocalityTier>,
+    pub(crate) policy_digest: Option<[u8; 8]>,
 }
 
 impl EndpointStats {
@@ -61,6 +62,7 @@ impl EndpointStats {
             seen: now,
             is_only_candidate: false,
             overflow_tier: None,
+            policy_digest: None,
         }
     }
 

@@ -8,6 +8,8 @@ pub struct BalancerSettings {
     /// Consecutive failures that eject an endpoint, at least 1. A refusal or timeout ejects it
     /// immediately.
     pub consecutive_failures: u32,
+    /// Eject even if other endpoints fail alike, or if a queue explains the timeouts.
+    pub always_ejects: bool,
     /// Duration of the first ejection. It doubles with each further ejection.
     pub ejection: Duration,
     /// Maximum duration of an ejection.
@@ -31,6 +33,7 @@ impl Default for BalancerSettings {
     fn default() -> Self {
         Self {
             consecutive_failures: 3,
+            always_ejects: false,
             ejection: Duration::from_millis(500),
             longest_ejection: Duration::from_secs(30),
             max_ejected: 50,

@@ -77,6 +77,7 @@ impl BalanceConfig {
     /// The settings for `causeway-balance`.
     pub fn settings(&self) -> BalancerSettings {
         BalancerSettings {
+            always_ejects: false,
             consecutive_failures: self.consecutive_failures,
             ejection: self.ejection_time.get(),
             longest_ejection: self.max_ejection_time.get(),

@@ -184,7 +184,8 @@ impl EndpointPick {
     /// and causes no ejection, which would move sessions with affinity.
     pub(crate) fn record_possible_long_poll(&self) {
         self.end_wait(CallOutcome::Abandoned, None);
-        if self.balancer.is_queue_too_long(self.choice.key) {
+        let was_queued = self.balancer.record_timeout(self.choice.key, self.began);
+        if was_queued {
             self.record_wait();
             self.set_outcome(CallOutcome::Failed);
         }

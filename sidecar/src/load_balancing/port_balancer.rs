@@ -76,6 +76,7 @@ impl PortBalancer {
             consecutive_failures: spec
                 .consecutive_errors
                 .map_or(own.consecutive_failures, u32::from),
+            always_ejects: true,
             ejection,
             longest_ejection: own.longest_ejection.max(ejection),
             max_ejected: percent.unwrap_or(own.max_ejected),
@@ -201,9 +202,9 @@ impl PortBalancer {
         self.balancer.lock().end_wait(choice, outcome, now - sent, load, now)
     }
 
-    /// See [`Balancer::is_queue_too_long`].
-    pub(super) fn is_queue_too_long(&self, target: PeerTarget) -> bool {
-        self.balancer.lock().is_queue_too_long(target)
+    /// See [`Balancer::timed_out`].
+    pub(super) fn record_timeout(&self, target: PeerTarget, began: Instant) -> bool {
+        self.balancer.lock().timed_out(target, began, Instant::now())
     }
 
     /// Whether `spill-in-flight` is set.

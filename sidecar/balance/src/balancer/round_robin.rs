@@ -11,8 +11,9 @@ use std::time::{Duration, Instant};
 /// It begins at this many recent shed calls, if they are at least [`MIN_SHED_RATE`] of all.
 const MIN_SHED: f64 = 2.5;
 const MIN_SHED_RATE: f64 = 0.005;
-/// After this time, calls return to find out whether there is room.
-const DURATION: Duration = Duration::from_secs(40);
+/// After this time, calls return to find out whether there is room. That sheds some of them, so
+/// the time grows while the answer is no.
+const DURATION: Backoff = Backoff::new(Duration::from_secs(40), Duration::from_secs(160));
 /// It must halve the share of shed calls, and may exceed that by this many failures.
 const TOLERATED_FAILURES: f64 = 2.5;
 /// Costs alone do about this well.
@@ -34,6 +35,9 @@ struct FallbackPeriod {
 pub(super) struct RoundRobinFallback {
     shed: FailureRate,
     period: Option<FallbackPeriod>,
+    /// The number of periods in a row that ran their full time, and the end of the last.
+    completed: u32,
+    completed_at: Option<Instant>,
     setbacks: u32,
     retry_at: Option<Instant>,
     turn: usize,
@@ -42,8 +46,10 @@ pub(super) struct RoundRobinFallback {
 impl RoundRobinFallback {
     /// The number of the next call, if the fallback is in use.
     pub(super) fn next_turn(&mut self, now: Instant) -> Option<usize> {
-        if self.period.as_ref()?.until <= now {
-            *self = Self::default();
+        let until = self.period.as_ref()?.until;
+        if until <= now {
+            let completed = self.completed.saturating_add(1);
+            *self = Self { completed, completed_at: Some(until), ..Self::default() };
             return None;
         }
         self.turn = self.turn.wrapping_add(1);
@@ -83,8 +89,11 @@ impl RoundRobinFallback {
     fn begin(&mut self, rate: f64, now: Instant) {
         if self.period.is_none() && self.retry_at <= Some(now) {
             let allowed_rate = (rate / 2.0).min(MAX_ALLOWED_RATE);
-            self.period =
-                Some(FallbackPeriod { until: now + DURATION, allowed_rate, excess_failures: 0.0 });
+            if self.completed_at.is_some_and(|end| end + DURATION.delay_after(0) < now) {
+                self.completed = 0;
+            }
+            let until = now + DURATION.delay_after(self.completed);
+            self.period = Some(FallbackPeriod { until, allowed_rate, excess_failures: 0.0 });
             self.shed = FailureRate::default();
         }
     }
@@ -103,6 +112,26 @@ impl RoundRobinFallback {
         if self.period.take().is_some() {
             self.retry_at = Some(now + RETRY.delay_after(self.setbacks));
             self.setbacks = self.setbacks.saturating_add(1);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn periods_grow_only_while_the_overload_lasts() {
+        let mut fallback = RoundRobinFallback::default();
+        let mut now = Instant::now();
+        for (calm, expected) in [(0, 40), (5, 80), (5, 160), (5, 160), (60, 40)] {
+            now += Duration::from_secs(calm);
+            let began = now;
+            (0..3).for_each(|_| fallback.record_by_cost(true, now));
+            while fallback.next_turn(now).is_some() {
+                now += Duration::from_secs(1);
+            }
+            assert_eq!((now - began).as_secs(), expected);
         }
     }
 }

@@ -2,8 +2,8 @@
 
 use crate::world::{REMOTE, Random, ZONE, ms};
 use causeway_balance::{
-    Balancer, BalancerSettings, CallAttributes, CallOutcome, EndpointCandidate, LoadEstimator,
-    LoadReport, LocalityTier, OperationKey, OverflowCause,
+    Balancer, BalancerSettings, CallAttributes, CallOutcome, EndpointCandidate, EndpointFault,
+    LoadEstimator, LoadReport, LocalityTier, OperationKey, OverflowCause,
 };
 use std::time::Instant;
 
@@ -169,4 +169,28 @@ fn an_operation_that_fails_only_nearby_moves_alone_and_returns() {
     moved_in_a_minute(false);
     let moved = moved_in_a_minute(false);
     assert!(moved.iter().sum::<usize>() < 50, "{moved:?}");
+}
+
+#[test]
+fn shared_resets_eject_only_on_request_or_if_overflow_cannot_help() {
+    let near = EndpointCandidate { policy_digest: Some([1; 8]), ..NEAR };
+    let failing = EndpointCandidate { policy_digest: near.policy_digest, ..FAR };
+    for (always_ejects, policy_digest, expected) in
+        [(false, near.policy_digest, false), (true, near.policy_digest, true), (false, None, true)]
+    {
+        let settings = BalancerSettings { always_ejects, ..BalancerSettings::default() };
+        let mut balancer = Balancer::new(settings, 1.0);
+        let now = Instant::now();
+        for candidate in [near, failing].repeat(5) {
+            let choice = balancer.choose(&[candidate], now, [0.5; 4]).unwrap();
+            balancer.end_wait(&choice, CallOutcome::Failed, ms(1), None, now);
+            balancer.ended(&choice, CallOutcome::Failed, now);
+        }
+        let working = EndpointCandidate { key: 2, policy_digest, ..FAR };
+        balancer.choose(&[near, failing, working], now, [0.5; 4]);
+        let is_ejected = (1..=3)
+            .map(|call| now + ms(call))
+            .any(|now| balancer.failed(near.key, EndpointFault::Broken, now, now, 0.5).is_some());
+        assert_eq!(is_ejected, expected, "{always_ejects}, {policy_digest:?}");
+    }
 }
