@@ -2,9 +2,9 @@
 
 use crate::cid::Cid;
 use causeway_model::{
-    ClusterFacts, Epoch, EvacuatedShares, Health, Locality, MaybeKnown, PortSet, ReasonCode,
-    Revision, Revocation, RouteName, ServiceHandle, ServiceName, Since, SpiffeId, TrustDomain,
-    WorkloadId,
+    ClusterFacts, ClusterId, Epoch, EvacuatedShares, Health, Locality, MaybeKnown, PortSet,
+    ReasonCode, Revision, Revocation, RouteName, ServiceHandle, ServiceName, Since, SpiffeId,
+    TrustDomain, WorkloadId,
 };
 use serde::{Deserialize, Serialize};
 use std::sync::OnceLock;
@@ -70,6 +70,13 @@ impl Offer {
 /// A hash of the access policies that a cluster enforces for a service, without their names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PolicyDigest(pub [u8; 8]);
+
+impl PolicyDigest {
+    /// Stands for policies that an older gateway does not report. It matches no other cluster's.
+    pub fn unknown(cluster: ClusterId) -> Self {
+        Self(u64::from(cluster.get()).to_be_bytes())
+    }
+}
 
 /// Everything a sidecar needs to call a service: the offers of every cluster that has it, nearest
 /// first.

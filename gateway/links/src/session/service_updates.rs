@@ -30,6 +30,7 @@ use causeway_wire::link::{
     Endpoints, Exports, ExportsDigest, HaveExports, LinkMessage, UseServices,
 };
 use causeway_wire::telemetry::links::LINK_FORMAT_5;
+use causeway_wire::view::PolicyDigest;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
@@ -214,7 +215,10 @@ impl<'h> ServiceUpdates<'h> {
         }
     }
 
-    fn handle_endpoints(&self, received: Endpoints) {
+    fn handle_endpoints(&self, mut received: Endpoints) {
+        if self.endpoints.evacuations.protocol < LINK_FORMAT_5 {
+            received.policy_digest = Some(PolicyDigest::unknown(self.peer.cluster.id));
+        }
         let handle: ServiceHandle = received.handle;
         let result = self.links.update_imports(self.peer.cluster.id, |linked| {
             let result = linked.endpoints.handle_endpoints(received);

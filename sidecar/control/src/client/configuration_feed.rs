@@ -22,7 +22,7 @@ pub(super) struct ConfigurationFeed {
     shared: Arc<ClientState>,
     source: Source,
     /// The gateway's protocol version.
-    protocol: u16,
+    pub(super) protocol: u16,
     is_registered: bool,
     has_assigned: bool,
     /// Exports received before the registration was accepted.

@@ -34,20 +34,20 @@ pub(crate) fn check_overflow(regions: &TwoRegions) {
 #[test]
 fn a_failing_replica_is_avoided_until_it_recovers() {
     let mesh = Mesh::new("failing");
-    check_failing_replica(&TwoRegions::start(&mesh, &mesh, &[POOL]));
+    check_failing_replica(&TwoRegions::start(&mesh, &[POOL]));
 }
 
 #[test]
 fn the_excess_goes_to_another_region_and_returns() {
     let mesh = Mesh::new("overflow");
-    check_overflow(&TwoRegions::start(&mesh, &mesh, &[POOL]));
+    check_overflow(&TwoRegions::start(&mesh, &[POOL]));
 }
 
 #[test]
 fn load_overrides_neither_affinity_nor_a_pinned_route() {
     let mesh = Mesh::new("pinned");
     let ports = [POOL, "sticky.test:80/http", "pinned.test:80/http"];
-    let regions = TwoRegions::start(&mesh, &mesh, &ports);
+    let regions = TwoRegions::start(&mesh, &ports);
     regions.route("sticky.test", &json!({ "sessionAffinity": "source" }));
     let backend = json!({ "name": "pinned.test", "cluster": "iad" });
     regions.route("pinned.test", &json!({ "backendRefs": [backend] }));
@@ -68,7 +68,7 @@ fn load_overrides_neither_affinity_nor_a_pinned_route() {
 fn connections_leave_the_cluster_only_if_a_route_allows_it() {
     let mesh = Mesh::new("tcp-overflow");
     let ports = ["free.test:7000/opaque", "db.test:7000/opaque"];
-    let regions = TwoRegions::start(&mesh, &mesh, &ports);
+    let regions = TwoRegions::start(&mesh, &ports);
     regions.route("free.test", &json!({ "tcpOverflow": true }));
     wait_local(&regions.addrs);
 
@@ -82,7 +82,7 @@ fn connections_leave_the_cluster_only_if_a_route_allows_it() {
 #[test]
 fn calls_overflow_only_to_a_copy_with_the_same_policies() {
     let mesh = Mesh::new("overflow-policies");
-    let regions = TwoRegions::start(&mesh, &mesh, &[POOL]);
+    let regions = TwoRegions::start(&mesh, &[POOL]);
     wait_local(&regions.addrs);
     deny_path(&mesh, "iad", "pool.test");
     wait_until(SOON, "the policy is enforced", || {

@@ -12,9 +12,9 @@ use causeway_runtime::clock::next_tick;
 use causeway_runtime::logs;
 use causeway_transport::{Connection, FrameError, FrameReader};
 use causeway_wire::Message;
-use causeway_wire::control::{MAX_ADVICE, ToGateway, ToSidecar, VipIs};
+use causeway_wire::control::{MAX_ADVICE, POLICY_DIGESTS, ToGateway, ToSidecar, VipIs};
 use causeway_wire::telemetry::{MAX_TEXT, SetLogFilter};
-use causeway_wire::view::{Offer, Refusal, ServiceView};
+use causeway_wire::view::{Offer, PolicyDigest, Refusal, ServiceView};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
@@ -191,7 +191,7 @@ impl SessionReader {
     }
 
     /// Passes a service to its subscribers.
-    fn update_service(&self, view: ServiceView) -> Result<(), InvalidMessage> {
+    fn update_service(&self, mut view: ServiceView) -> Result<(), InvalidMessage> {
         let service = view.name.clone();
         if !self.shared.config.applies_egress_rules(self.context.node) {
             tracing::debug!(%service, "ignored a service: the gateway has no egress rules yet");
@@ -201,6 +201,11 @@ impl SessionReader {
             self.shared.cluster_names.insert(&cluster.trust_domain, &cluster.name);
         }
         let offers = view.offers.len();
+        if self.feed.protocol < POLICY_DIGESTS && offers > 1 {
+            for offer in &mut view.offers {
+                offer.policy_digest = Some(PolicyDigest::unknown(offer.cluster.id));
+            }
+        }
         match self.shared.services.publish(self.context.node, view, Instant::now()) {
             PublishOutcome::Changed => {
                 tracing::debug!(%service, offers, "a service changed");

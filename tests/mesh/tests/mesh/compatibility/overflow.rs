@@ -11,9 +11,24 @@ fn a_new_client_balances_old_servers() {
     let Some(Releases { old, new }) = Releases::find("a_new_client_balances_old_servers") else {
         return;
     };
-    let regions = TwoRegions::start(&old.mesh, &new.mesh, &[POOL]);
+    let regions = TwoRegions::start_mixed(&new.mesh, &new.mesh, &old.mesh, &[POOL]);
     check_overflow(&regions);
     check_failing_replica(&regions);
+}
+
+#[test]
+fn calls_do_not_overflow_past_unreported_policies() {
+    let Some(Releases { old, new }) =
+        Releases::find("calls_do_not_overflow_past_unreported_policies")
+    else {
+        return;
+    };
+    let regions = TwoRegions::start_mixed(&old.mesh, &new.mesh, &new.mesh, &[POOL]);
+    wait_local(&regions.addrs);
+    regions.near[0].set_broken(true);
+    let load = OpenLoopLoad::start(&regions.addrs, HEAVY);
+    wait_for_batch(&load, 50, "calls stay in their cluster", |served| served.failed == 50);
+    load.end();
 }
 
 #[test]
@@ -22,7 +37,7 @@ fn an_old_client_calls_a_busy_new_server() {
     else {
         return;
     };
-    let regions = TwoRegions::start(&new.mesh, &old.mesh, &[POOL]);
+    let regions = TwoRegions::start_mixed(&new.mesh, &old.mesh, &new.mesh, &[POOL]);
     wait_local(&regions.addrs);
     let load = OpenLoopLoad::start(&regions.addrs, HEAVY);
     wait_for_batch(&load, 75, "the replica sheds", |served| served.near > 0 && served.failed > 0);

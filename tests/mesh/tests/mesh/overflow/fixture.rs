@@ -26,15 +26,19 @@ pub(crate) struct TwoRegions {
 }
 
 impl TwoRegions {
-    /// Runs the client with the binary of `clients`, and all else with that of `mesh`. `ports` are
-    /// like `pool.test:80/http`.
-    pub(crate) fn start(mesh: &Mesh, clients: &Mesh, ports: &[&str]) -> Self {
+    /// `ports` are like `pool.test:80/http`.
+    pub(crate) fn start(mesh: &Mesh, ports: &[&str]) -> Self {
+        Self::start_mixed(mesh, mesh, mesh, ports)
+    }
+
+    /// Runs the gateways with the binary of `mesh`, and the sidecars with the other two.
+    pub(crate) fn start_mixed(mesh: &Mesh, clients: &Mesh, servers: &Mesh, ports: &[&str]) -> Self {
         let (iad, phx) = mesh.pair(1);
         let near: Vec<_> = ports.iter().map(|_| Replica::start("near", 2)).collect();
         let far = Replica::start("far", 1000);
         let targets: Vec<_> = ports.iter().map(|port| port.split_once('/').unwrap().0).collect();
-        let mut near_sidecar = mesh.sidecar(&iad, "near");
-        let mut far_sidecar = mesh.sidecar(&phx, "far");
+        let mut near_sidecar = servers.sidecar(&iad, "near");
+        let mut far_sidecar = servers.sidecar(&phx, "far");
         for (port, replica) in ports.iter().zip(&near) {
             near_sidecar = near_sidecar.serve(port, replica.addr());
             far_sidecar = far_sidecar.serve(port, far.addr());
