@@ -75,7 +75,7 @@ pub use workloads::{AttachmentGuard, LiveWorkloads};
 use crate::attestor_cache::AttestorCache;
 use crate::node::LocalNode;
 use crate::transit_router::TransitRouter;
-use assessments::AssessmentStore;
+use assessments::EvacuationAssessments;
 use causeway_forwarder::Forwarder;
 use causeway_jwks::{JwksClient, JwksRefreshConfig, ServerTrust};
 use causeway_runtime::{Drain, Tasks};
@@ -120,7 +120,7 @@ pub struct GatewayState {
     /// Views of services.
     pub services: Arc<ServiceViews>,
     /// How the services fare under each evacuation.
-    pub assessments: Arc<AssessmentStore>,
+    pub assessments: Arc<EvacuationAssessments>,
     /// Policy changes that this replica lacks.
     pub missed_policies: Arc<MissedPolicies>,
     /// Virtual addresses.
@@ -165,7 +165,7 @@ impl GatewayState {
             workloads: workloads.clone(),
             platform: Arc::new(platform),
             candidates: Default::default(),
-            assessments: Arc::new(AssessmentStore::new(replica.clone(), changes.clone())),
+            assessments: Arc::new(EvacuationAssessments::new(replica.clone(), changes.clone())),
             links: links.clone(),
         };
         let status = OwnStatus::new(

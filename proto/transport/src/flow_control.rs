@@ -34,7 +34,7 @@ use demand::WindowDemand;
 use large_packets::{LargePacketDemand, StripeConnections};
 use quinn::{Connection, ConnectionError, VarInt};
 use reader::InboundTransfer;
-use reset_notices::ResetNotices;
+use reset_notices::TcpResetNotices;
 use rustc_hash::FxHashMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -86,7 +86,7 @@ struct FlowControlState {
     stalled: u64,
     uni_streams: u64,
     stripe_connections: StripeConnections,
-    resets: ResetNotices,
+    resets: TcpResetNotices,
     /// The position in the send order that is being served. See `writer::next_position`.
     virtual_time: i32,
     /// This side's control stream is open, so stripes may follow.
@@ -140,7 +140,7 @@ impl FlowControl {
             stalled: 0,
             uni_streams: UNI_STREAMS.into(),
             stripe_connections: StripeConnections::default(),
-            resets: ResetNotices::default(),
+            resets: TcpResetNotices::default(),
             virtual_time: 0,
             has_control_stream: false,
             closed: false,

@@ -41,7 +41,7 @@ pub const PINNED_CONNECTIONS: u16 = 4;
 /// The first protocol version that supports [`LargePacketRequest`].
 pub const LARGE_PACKETS: u16 = 5;
 
-/// The first protocol version that supports [`ResetNotice`].
+/// The first protocol version that supports [`TcpResetNotice`].
 pub const RESET_NOTICES: u16 = 6;
 
 /// The most services in [`CompressedServices`].
@@ -277,12 +277,12 @@ pub struct CompressionStart;
 
 /// The end of the sender's data on `stream` will stand for a TCP reset. Sent on the control stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ResetNotice {
+pub struct TcpResetNotice {
     /// The QUIC stream that carries the TCP connection.
     pub stream: u64,
 }
 
-/// The reply to each [`ResetNotice`], in the same order.
+/// The reply to each [`TcpResetNotice`], in the same order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResetConfirmation;
 
@@ -332,7 +332,7 @@ messages! {
         /// Starts a compressed stream.
         21 = CompressionStart(CompressionStart),
         /// Announces a TCP reset.
-        22 = ResetNotice(ResetNotice),
+        22 = TcpResetNotice(TcpResetNotice),
         /// Confirms that announcement.
         23 = ResetConfirmation(ResetConfirmation),
     }

@@ -2,7 +2,7 @@
 
 use super::LinkedGateway;
 use super::close_reason::{LinkCloseReason, check_limit};
-use causeway_gateway_state::assessments::AssessmentStore;
+use causeway_gateway_state::assessments::EvacuationAssessments;
 use causeway_gateway_state::{ClusterReplica, LinkTable};
 use causeway_model::{ClusterName, EvacuatedShares, EvacuationScope, Locality, Revision};
 use causeway_wire::evacuation::{LINK_EVACUATIONS, PeerEvacuations, PeerLimits, ServiceLimits};
@@ -22,7 +22,7 @@ impl EvacuationUpdates {
     pub(super) fn refresh(
         &mut self,
         replica: &ClusterReplica,
-        assessments: &AssessmentStore,
+        assessments: &EvacuationAssessments,
         peer: &ClusterName,
     ) -> bool {
         let catalog = replica.catalog();

@@ -13,7 +13,7 @@ use super::close_reason::{LinkCloseReason, check_limit};
 use super::evacuations::{self, EvacuationUpdates};
 use super::outgoing::{OutgoingQueue, hash};
 use causeway_catalog::{Catalog, CatalogEvent, EventReplay};
-use causeway_gateway_state::assessments::AssessmentStore;
+use causeway_gateway_state::assessments::EvacuationAssessments;
 use causeway_gateway_state::evacuation::adapt_for_older_peer;
 use causeway_gateway_state::throttle::UpdateThrottle;
 use causeway_gateway_state::{
@@ -466,7 +466,7 @@ struct EndpointUpdates<'h> {
     throttle: UpdateThrottle,
     to_send: BTreeSet<ServiceHandle>,
     evacuations: EvacuationUpdates,
-    assessments: &'h AssessmentStore,
+    assessments: &'h EvacuationAssessments,
 }
 
 impl<'h> EndpointUpdates<'h> {

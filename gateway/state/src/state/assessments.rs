@@ -98,14 +98,14 @@ impl Assessment {
 }
 
 /// The latest assessment of each evacuation that this cluster has started.
-pub struct AssessmentStore {
+pub struct EvacuationAssessments {
     replica: Arc<ClusterReplica>,
     changes: Arc<ChangeFeed>,
     latest: Mutex<BTreeMap<EvacuationScope, Arc<Assessment>>>,
     unsaved: Notify,
 }
 
-impl AssessmentStore {
+impl EvacuationAssessments {
     pub(super) fn new(replica: Arc<ClusterReplica>, changes: Arc<ChangeFeed>) -> Self {
         let saved = load(&replica.node.data_dir().join(FILE)).unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot read {FILE}; held services are measured again");

@@ -11,7 +11,7 @@ mod scan;
 pub use platform_answers::PlatformView;
 
 use super::access::policy_digest;
-use super::assessments::AssessmentStore;
+use super::assessments::EvacuationAssessments;
 use super::links::LinkedClusterMap;
 use super::{ClusterReplica, LinkTable, LiveWorkloads, PlatformMirror, names_from, offered_ports};
 use candidate_cache::{CandidateCache, CandidateKey, ServiceCandidates, SourceVersions};
@@ -64,7 +64,7 @@ pub struct ServiceViews {
     pub(super) workloads: Arc<LiveWorkloads>,
     pub(super) platform: Arc<PlatformMirror>,
     pub(super) links: Arc<LinkTable>,
-    pub(super) assessments: Arc<AssessmentStore>,
+    pub(super) assessments: Arc<EvacuationAssessments>,
     pub(super) candidates: CandidateCache,
 }
 
@@ -361,7 +361,7 @@ fn count(n: usize) -> u32 {
 
 fn peer_offer(
     catalog: &Catalog,
-    assessments: &AssessmentStore,
+    assessments: &EvacuationAssessments,
     peers: &LinkedClusterMap,
     link: &LinkRecord,
     name: &ServiceName,

@@ -155,7 +155,7 @@ impl FlowControl {
                     self.apply_send_window(state);
                 }
             }
-            DataMessage::ResetNotice(notice) => {
+            DataMessage::TcpResetNotice(notice) => {
                 state.resets.on_notice(notice.stream);
                 self.send(state, ResetConfirmation);
             }

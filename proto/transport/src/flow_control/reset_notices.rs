@@ -4,7 +4,7 @@
 //! and quinn forgets it once the peer's own end is acknowledged.
 
 use super::FlowControl;
-use causeway_wire::data::ResetNotice;
+use causeway_wire::data::TcpResetNotice;
 use quinn::{StreamId, VarInt};
 use std::collections::VecDeque;
 use tokio::sync::oneshot;
@@ -14,14 +14,14 @@ const MAX_NOTICES: usize = 1024;
 
 /// The notices of one connection, the oldest first.
 #[derive(Debug, Default)]
-pub(super) struct ResetNotices {
+pub(super) struct TcpResetNotices {
     is_enabled: bool,
     /// Dropping an entry ends the wait for it.
     unconfirmed: VecDeque<oneshot::Sender<()>>,
     received: VecDeque<u64>,
 }
 
-impl ResetNotices {
+impl TcpResetNotices {
     pub(super) fn on_notice(&mut self, stream: u64) {
         if self.received.len() == MAX_NOTICES {
             self.received.pop_front();
@@ -61,7 +61,7 @@ impl FlowControl {
         }
         let (sender, confirmed) = oneshot::channel();
         state.resets.unconfirmed.push_back(sender);
-        self.send(state, ResetNotice { stream: VarInt::from(stream).into_inner() });
+        self.send(state, TcpResetNotice { stream: VarInt::from(stream).into_inner() });
         Some(confirmed)
     }
 

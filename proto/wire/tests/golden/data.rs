@@ -50,7 +50,7 @@ pub(crate) fn messages() -> Examples<DataMessage> {
         .with("large-packet-end", LargePacketEnd)
         .with("compressed-services", CompressedServices::new(&[parsed("payments.shop")]))
         .with("compression-start", CompressionStart)
-        .with("reset-notice", ResetNotice { stream: 0x1234 })
+        .with("reset-notice", TcpResetNotice { stream: 0x1234 })
         .with("reset-confirmation", ResetConfirmation)
         .with("stripe-end", StripeEnd { stream: 0x1234 })
         .with("stripe-close", StripeClose { stream: 0x1234, code: Some(7) })
