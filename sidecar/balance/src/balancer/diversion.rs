@@ -120,6 +120,10 @@ impl<K: Copy + Ord> Balancer<K> {
         }
         let Some(endpoint) = self.endpoints.get(&choice.key) else { return };
         if choice.is_in_turn {
+            // even if the load exceeds all rate limits, evenly spaced calls use them best
+            if self.endpoints.values().any(|one| one.load.report.sheds_bursts) {
+                return;
+            }
             if choice.overflow.is_some() {
                 self.round_robin.record_farther(&endpoint.load.report, now);
             }

@@ -8,6 +8,7 @@
 use crate::LocalityTier;
 use crate::endpoint_load::EndpointLoad;
 use crate::pace::pace;
+use std::ops::Range;
 use std::time::Instant;
 
 /// A failure costs this many usual response times, and at least [`MIN_FAILURE_PENALTY`] seconds.
@@ -48,6 +49,10 @@ const FAILURES_PER_TRY: f64 = 200.0;
 const MIN_CALLS_PER_TRY: f64 = 80.0;
 /// With few results, an endpoint that has failed too is assumed to fail alike, up to this rate.
 const MAX_SHARED_FAILURES: f64 = 0.5;
+/// With one to three workers, each waiting call adds this share of the usual response time.
+const FEW_WORKERS: Range<f64> = 0.3..1.5;
+/// A call is slow if it delays each later one by this many seconds.
+const SLOW_CALL: f64 = 0.05;
 
 /// Why a call did not go to the endpoint that locality and health prefer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -180,6 +185,9 @@ impl<'a> CostComparison<'a> {
 
     /// The endpoints of a tier share their load, so the `newest` report stands in for old ones.
     fn response_time(&self, other: &Alternative<'_>, newest: &EndpointLoad, unknown: f64) -> f64 {
+        if self.has_few_workers() {
+            return self.time_by_queue_length(other.load);
+        }
         if !newest.has_report() {
             return unknown;
         }
@@ -194,6 +202,25 @@ impl<'a> CostComparison<'a> {
         let lag = other.load.age(self.now) - newest.age(self.now);
         let weight = (-lag / (SUPERSEDED_AFTER * pace(self.floor))).exp();
         weight * estimate(other.load) + (1.0 - weight) * estimate(newest)
+    }
+
+    /// Whether the preferred endpoint serves slow calls a few at a time, as fast as usual. Its
+    /// delay then has no cause that others share, and a few more calls could time out.
+    fn has_few_workers(&self) -> bool {
+        let delay = self.preferred.load.report.delay_per_call;
+        delay >= SLOW_CALL && FEW_WORKERS.contains(&(delay / self.floor))
+    }
+
+    /// The response time of another such endpoint. Its past latency says little, because one call
+    /// can double it.
+    fn time_by_queue_length(&self, load: &EndpointLoad) -> f64 {
+        let mut delay = self.preferred.load.report.delay_per_call;
+        if load.has_report() {
+            // it may have more workers
+            delay = delay.min(load.report.latency / f64::from(load.report.waiting.max(1)));
+        }
+        let waiting = load.waiting((-load.age(self.now) / self.queue_memory).exp());
+        ((waiting + 1.0) * delay).max(self.queueing_cost(load)).max(load.report.baseline)
     }
 
     /// The more calls fail at the preferred endpoint, the sooner another one is tried again. It

@@ -50,13 +50,22 @@ fn a_queue_of_few_slow_calls_overflows() {
 }
 
 #[test]
+fn several_callers_keep_the_queues_of_slow_workers_short() {
+    for (workers, rate) in [(1, 1.5), (2, 3.3)] {
+        let mut scenario = scenario(workers, 0.4, rate / 5.0, rate);
+        scenario.clients = vec![scenario.clients[0].clone(); 3];
+        assert_matches_random(&Scenario { variation: 0.3, ..scenario }, 15);
+    }
+}
+
+#[test]
 fn short_deadlines_do_not_move_all_calls_at_once() {
     assert_matches_random(&Scenario { timeout: 0.3, ..scenario(2, 0.1, 5.0, 35.0) }, 3);
 }
 
 #[test]
 fn rate_limits_of_all_servers_are_used_evenly() {
-    for (clients, rate) in [(1, 25.0), (1, 40.0), (1, 50.0), (10, 4.0)] {
+    for (clients, rate) in [(1, 25.0), (1, 40.0), (1, 50.0), (10, 4.0), (10, 7.0)] {
         let mut scenario = scenario(1, 0.045, rate / 8.0, rate);
         scenario.clients = vec![scenario.clients[0].clone(); clients];
         assert_matches_random(&Scenario { variant: Variant::ShedsByRate, ..scenario }, 3);
