@@ -51,8 +51,9 @@ const MIN_CALLS_PER_TRY: f64 = 80.0;
 const MAX_SHARED_FAILURES: f64 = 0.5;
 /// With one to three workers, each waiting call adds this share of the usual response time.
 const FEW_WORKERS: Range<f64> = 0.3..1.5;
-/// A call is slow if it delays each later one by this many seconds.
-const SLOW_CALL: f64 = 0.05;
+/// A call is slow if it delays each later one by this many seconds. Longer ones give too few
+/// samples to tell a queue from a slow database.
+const SLOW_CALL: Range<f64> = 0.05..0.8;
 
 /// Why a call did not go to the endpoint that locality and health prefer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -208,7 +209,7 @@ impl<'a> CostComparison<'a> {
     /// delay then has no cause that others share, and a few more calls could time out.
     fn has_few_workers(&self) -> bool {
         let delay = self.preferred.load.report.delay_per_call;
-        delay >= SLOW_CALL && FEW_WORKERS.contains(&(delay / self.floor))
+        SLOW_CALL.contains(&delay) && FEW_WORKERS.contains(&(delay / self.floor))
     }
 
     /// The response time of another such endpoint. Its past latency says little, because one call

@@ -16,7 +16,7 @@ fn scenario(workers: usize, work: f64, rate: f64, incident_rate: f64) -> Scenari
 
 /// The mean points of success below a random choice, from `after` seconds into the incident.
 fn below_random(scenario: &Scenario, after: usize) -> f64 {
-    const SEEDS: u32 = 16;
+    const SEEDS: u32 = 48;
     let [balanced, random] = [Policy::Balanced, Policy::Random].map(|policy| {
         let runs =
             (0..SEEDS.into()).map(|seed| simulate(&Scenario { seed, ..scenario.clone() }, policy));
