@@ -120,8 +120,9 @@ impl<K: Copy + Ord> Balancer<K> {
         }
         let Some(endpoint) = self.endpoints.get(&choice.key) else { return };
         if choice.is_in_turn {
-            // even if the load exceeds all rate limits, evenly spaced calls use them best
-            if self.endpoints.values().any(|one| one.load.report.sheds_bursts) {
+            // Even if the load exceeds all rate limits, evenly spaced calls use them best. A single
+            // report may be a false alarm.
+            if self.endpoints.values().filter(|one| one.load.report.sheds_bursts).count() > 1 {
                 return;
             }
             if choice.overflow.is_some() {

@@ -1,7 +1,7 @@
 //! Falls back to round robin over all localities while applications shed by rate.
 //!
 //! An application that limits its rate gives no sign before it sheds. Costs then send all calls to
-//! one endpoint after another, and each sheds some. Unless a limit is reported, the fallback ends
+//! one endpoint after another, and each sheds some. Unless limits are reported, the fallback ends
 //! as soon as it does no better.
 
 use crate::LoadReport;
