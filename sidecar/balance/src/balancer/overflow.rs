@@ -53,7 +53,7 @@ const MAX_SHARED_FAILURES: f64 = 0.5;
 const FEW_WORKERS: Range<f64> = 0.3..1.5;
 /// A call is slow if it delays each later one by this many seconds. Longer ones give too few
 /// samples to tell a queue from a slow database.
-const SLOW_CALL: Range<f64> = 0.05..0.8;
+const SLOW_CALL: Range<f64> = 0.1..0.8;
 
 /// Why a call did not go to the endpoint that locality and health prefer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
