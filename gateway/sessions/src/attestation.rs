@@ -133,13 +133,20 @@ async fn record_admission(
 }
 
 /// The leader's catalog. Without a leader, returns the local replica so that workloads can join
-/// while any gateway is up. The error is returned too, because a refusal by the replica may be out
-/// of date.
+/// while any gateway stays up. The error is returned too, because a refusal by the replica may be
+/// out of date.
 async fn latest_catalog(
     replica: &ClusterReplica,
 ) -> Result<(Arc<Catalog>, Option<ProposeError>), RequestError> {
     match replica.registry.current().await {
         Ok(catalog) => Ok((catalog, None)),
+        Err(error) if is_leaderless(&error) && replica.is_unconfirmed() => {
+            let message = format!(
+                "this gateway has had no quorum since it started, so its policies may be outdated: \
+                 start the other voters, or see `causeway gateways recover --help` ({error})"
+            );
+            Err(RequestError::new(ReasonCode::NoQuorum, message))
+        }
         Err(error) if is_leaderless(&error) && replica.catalog().cluster().is_some() => {
             tracing::warn!(
                 %error,

@@ -6,7 +6,7 @@ use causeway_api::check::{ok, warning};
 use causeway_api::text::{join_limited, pluralize};
 use causeway_links::ConflictReason;
 use causeway_model::{ClusterName, ServiceName};
-use causeway_wire::view::ServiceView;
+use causeway_wire::view::{Offer, PolicyDigest, ServiceView};
 
 const NAME: &str = "service definitions";
 
@@ -62,11 +62,13 @@ pub(super) fn copies_with_other_policies(view: &ServiceView) -> Vec<String> {
     let mut known =
         view.offers.iter().filter(|one| one.handle.is_none() || !one.endpoints.is_empty());
     let Some(nearest) = known.next() else { return Vec::new() };
+    let describe = |offer: &Offer| {
+        let is_unknown = offer.policy_digest == Some(PolicyDigest::unknown(offer.cluster.id));
+        format!("{}{}", offer.cluster.name, if is_unknown { " (not reported)" } else { "" })
+    };
     known
         .filter(|other| other.lacks_policies_of(nearest))
-        .map(|other| {
-            format!("{} in {} and {}", view.name, nearest.cluster.name, other.cluster.name)
-        })
+        .map(|other| format!("{} in {} and {}", view.name, describe(nearest), describe(other)))
         .collect()
 }
 

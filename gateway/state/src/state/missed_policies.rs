@@ -5,6 +5,7 @@
 
 use super::{ChangeFeed, ClusterReplica};
 use causeway_model::{Revision, ServiceName};
+use causeway_wire::control::OutdatedPolicies;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -62,16 +63,20 @@ impl MissedPolicies {
         }
     }
 
-    /// Those of `services` whose policies are known to have changed after `revision`.
+    /// Those of `services` whose policies are known to have changed after `revision`, or all while
+    /// the replica is unconfirmed.
     pub fn after(
         &self,
         revision: Revision,
         services: &BTreeSet<ServiceName>,
     ) -> Vec<(ServiceName, Revision)> {
+        let unconfirmed = self.replica.is_unconfirmed().then_some(OutdatedPolicies::UNCONFIRMED);
         let state = self.state.lock();
-        let reported = services.iter().filter_map(|service| state.services.get_key_value(service));
-        let later = reported.filter(|(_, at)| **at > revision);
-        later.map(|(service, at)| (service.clone(), *at)).collect()
+        let outdated = services.iter().filter_map(|service| {
+            let changed = state.services.get(service).copied().filter(|at| *at > revision);
+            Some((service.clone(), changed.or(unconfirmed)?))
+        });
+        outdated.collect()
     }
 
     /// Whether the replica is known to have every change that was made before `time`.
@@ -90,7 +95,8 @@ impl MissedPolicies {
             } else {
                 let current = LagReports { current_at: Some(began), ..LagReports::default() };
                 let before = std::mem::replace(&mut *self.state.lock(), current);
-                if !before.services.is_empty() {
+                self.replica.mark_caught_up();
+                if !before.services.is_empty() || before.current_at.is_none() {
                     self.changes.notify_policies();
                 }
             }

@@ -5,8 +5,8 @@ use crate::{ClusterPeers, REGISTRY_NOT_RECEIVED, workload_id};
 use causeway_catalog::{Catalog, ClusterState, Command, CommandBody};
 use causeway_identity::{ClusterCa, IdentityError, SVID_TTL};
 use causeway_model::{
-    ClusterFacts, ClusterId, GatewayFacts, GatewayRole, NodeId, Revision, SpiffeId, TrustDomain,
-    WorkloadId,
+    ClusterFacts, ClusterId, Defaults, GatewayFacts, GatewayRole, NodeId, Revision, SpiffeId,
+    TrustDomain, WorkloadId,
 };
 use causeway_store::{CommittedChange, ProposeError, Registry};
 use causeway_wire::CidKeys;
@@ -16,6 +16,7 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 /// How long a sibling may take to confirm a message.
@@ -32,6 +33,8 @@ pub struct ClusterReplica {
     /// Its member of the Raft group.
     pub registry: Registry,
     started: Mutex<Instant>,
+    /// Whether a read from the leader has succeeded since the process started.
+    has_caught_up: AtomicBool,
     /// Has a further reference for each proposal in progress.
     proposals: Arc<()>,
     /// Those of the latest trust revision. All sessions share them.
@@ -44,6 +47,7 @@ impl ClusterReplica {
     pub(super) fn new(node: LocalNode, registry: Registry) -> Self {
         Self {
             started: Mutex::new(Instant::now()),
+            has_caught_up: AtomicBool::new(false),
             proposals: Arc::default(),
             trusted: Mutex::default(),
             unsealed: Mutex::default(),
@@ -55,6 +59,16 @@ impl ClusterReplica {
     /// The local replica's catalog.
     pub fn catalog(&self) -> Arc<Catalog> {
         self.registry.catalog()
+    }
+
+    /// Whether new workloads must wait for a quorum. A replica that was down may lack any number of
+    /// policies and revocations, and only a leader can tell.
+    pub fn is_unconfirmed(&self) -> bool {
+        !self.has_caught_up.load(Ordering::Acquire) && self.catalog().defaults() >= Defaults::V0_3
+    }
+
+    pub(super) fn mark_caught_up(&self) {
+        self.has_caught_up.store(true, Ordering::Release);
     }
 
     /// How long this process has been running.

@@ -323,9 +323,16 @@ pub struct RoutesKnown {
 /// change refuses their calls. Replaces the previous list with the next [`AccessKnown`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OutdatedPolicies {
-    /// Each with the revision that another of its sidecars has reported.
+    /// Each with the revision that another of its sidecars has reported, or
+    /// [`UNCONFIRMED`](Self::UNCONFIRMED).
     #[serde(deserialize_with = "at_most::<_, _, MAX_SERVED>")]
     pub services: Vec<(ServiceName, Revision)>,
+}
+
+impl OutdatedPolicies {
+    /// The gateway cannot tell whether there was a change. Its policies may replace older ones, but
+    /// a sidecar without any keeps refusing calls.
+    pub const UNCONFIRMED: Revision = Revision(0);
 }
 
 /// A revision in [`super::NewerRevisions`] is not from this registry, as its leader has confirmed.

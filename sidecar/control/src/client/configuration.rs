@@ -265,6 +265,14 @@ impl Configuration {
         let mut store = self.store.lock();
         let delivery = store.delivery(source, revision);
         for (service, access) in &received.access {
+            if received.is_unconfirmed(service) && store.access.get(service).is_none() {
+                tracing::warn!(
+                    %service, gateway = %source.gateway,
+                    "refusing calls until a gateway can confirm the service's access policies: \
+                     restore the registry's quorum"
+                );
+                continue;
+            }
             if !store.access.has_room(service) {
                 store.access.retain(is_used);
             }

@@ -4,7 +4,9 @@ use super::ConfigStore;
 use causeway_model::{
     AccessAction, AccessMode, AccessPolicy, AccessRule, NodeId, Revision, ServiceName,
 };
-use causeway_wire::control::{EgressPolicies, NewerRevisions, ServiceAccess, ToSidecar};
+use causeway_wire::control::{
+    EgressPolicies, NewerRevisions, OutdatedPolicies, ServiceAccess, ToSidecar,
+};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -14,7 +16,7 @@ pub(crate) struct ReceivedPolicies {
     pub(crate) access: BTreeMap<ServiceName, Arc<ServiceAccess>>,
     /// `None` until `access` is complete.
     pub(crate) access_revision: Option<Revision>,
-    /// The services whose policies differ at a revision that the gateway lacks.
+    /// The services whose policies may differ at a revision that the gateway lacks.
     pub(crate) outdated: BTreeMap<ServiceName, Revision>,
     pub(crate) egress: Option<EgressPolicies>,
     pub(crate) trust_revision: Option<Revision>,
@@ -84,7 +86,12 @@ impl ReceivedPolicies {
         (needs_repetition || newer != NewerRevisions::default()).then_some(newer)
     }
 
-    /// The policies that the gateway has sent, although it knows them to be outdated.
+    /// Whether the gateway cannot tell if it has the latest policies of `service`.
+    pub(crate) fn is_unconfirmed(&self, service: &ServiceName) -> bool {
+        self.outdated.get(service) == Some(&OutdatedPolicies::UNCONFIRMED)
+    }
+
+    /// The policies that the gateway has sent, although it calls them outdated.
     pub(crate) fn missed_changes(&self, gateway: NodeId) -> impl Iterator<Item = MissedChange> {
         self.outdated.iter().filter_map(move |(service, changed)| {
             let access = Arc::clone(self.access.get(service)?);
@@ -105,7 +112,7 @@ impl MissedChange {
     /// Whether `store` uses these policies, and has not seen them at a later revision.
     pub(crate) fn is_used_by(&self, store: &ConfigStore) -> bool {
         store.access.get(&self.access.service).is_some_and(|held| {
-            held.revision_in(store.incarnations.current()) < Some(self.changed)
+            held.revision_in(store.incarnations.current()).unwrap_or_default() < self.changed
                 && enforces_the_same(&self.access, held.value())
         })
     }

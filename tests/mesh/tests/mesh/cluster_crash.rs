@@ -1,5 +1,7 @@
 //! All gateways crash after a change, and one returns without a quorum.
 
+use crate::attestation::{apply_attestor, mount, now};
+use crate::kubernetes::{Kubernetes, claims};
 use causeway_test_mesh::{Mesh, SOON, Service, get, wait_for, wait_until};
 
 const PAY: &str = "pay.shop:80";
@@ -91,4 +93,51 @@ fn a_gateway_that_has_missed_a_policy_does_not_open_its_service() {
         assert_ne!(status, Some(200));
         status == Some(403)
     });
+}
+
+#[test]
+fn new_pods_wait_for_a_quorum_only_if_the_gateway_has_restarted_without_one() {
+    let mesh = Mesh::new("unconfirmed");
+    let cluster = mesh.cluster("iad").gateways(3).flag("--defaults", "0.3");
+    let mut iad = cluster.flag("--election-timeout", "1s").start();
+    mesh.wait_voters("iad", 3);
+    let kubernetes = Kubernetes::new("one");
+    apply_attestor(&mesh, &kubernetes);
+    let token = mount(&mesh, "token", &kubernetes.sign(&claims("shop", "pay", "iad", now())));
+    let app = Service::http("pay");
+    let pod = mesh.sidecar(&iad, "pay").service_account(&token);
+    let mut pay = pod.serve("pay.shop:80/http", app.addr()).start();
+    let web = mesh.sidecar(&iad, "web").listen(PAY).start();
+    let status = || get(web.addr(PAY), "/").ok().map(|response| response.status);
+    wait_until(SOON, "the service is open", || status() == Some(200));
+    pay.process.terminate(SOON);
+
+    // Nothing that runs after this has seen the policy.
+    iad.gateways[0].process.terminate(SOON);
+    let file = mount(&mesh, "policy.yaml", POLICY);
+    mesh.ok(&["apply", "-f", file.to_str().unwrap(), "--context", &iad.gateways[1].context]);
+    iad.gateways[1].process.kill();
+    iad.gateways[2].process.kill();
+    iad.gateways[0].restart();
+    iad.gateways[0].wait_ready();
+
+    std::fs::remove_dir_all(&pay.state_dir).unwrap();
+    pay.restart();
+    wait_until(2 * SOON, "the new pod is told why it must wait", || {
+        assert_ne!(status(), Some(200));
+        pay.process.log().contains("no quorum since it started")
+    });
+    let is_denied = || {
+        let status = status();
+        assert_ne!(status, Some(200));
+        status == Some(403)
+    };
+    iad.gateways[1].restart();
+    wait_until(2 * SOON, "it joins with the quorum", is_denied);
+
+    pay.process.terminate(SOON);
+    iad.gateways[1].process.kill();
+    std::fs::remove_dir_all(&pay.state_dir).unwrap();
+    pay.restart();
+    wait_until(2 * SOON, "a gateway that has stayed up admits the next pod", is_denied);
 }

@@ -38,7 +38,23 @@ pub(super) const CHANGES: &[DefaultsChange] = &[
         preparation: "add the issuer of the server's tokens to `jwt`, and review rules on claims",
         affected: services_with_replaceable_tokens,
     },
+    DefaultsChange {
+        since: Defaults::V0_3,
+        name: "restarts without a quorum",
+        effect: "a gateway that has had no quorum since it started admits no new workloads, \
+            because it may have missed policies and revocations",
+        preparation: "plan to restart most voters after an outage, or to recover from one",
+        affected: workloads_that_join_without_a_quorum,
+    },
 ];
+
+fn workloads_that_join_without_a_quorum(state: &GatewayState) -> BTreeSet<String> {
+    let catalog = state.replica.catalog();
+    if catalog.gateways().len() == 1 {
+        return BTreeSet::new();
+    }
+    catalog.attestors_after(None).map(|(name, _)| format!("workloads of attestor {name}")).collect()
+}
 
 fn services_with_client_limits(state: &GatewayState) -> BTreeSet<String> {
     let catalog = state.replica.catalog();

@@ -197,6 +197,19 @@ async fn only_a_sidecar_that_lacks_a_missed_change_stops_using_its_policies() {
 }
 
 #[tokio::test]
+async fn unconfirmed_policies_replace_older_ones_but_open_no_service() {
+    let (client, [mut confirmed, mut restarted]) = connected(INCARNATIONS);
+    let services = vec![(service(), OutdatedPolicies::UNCONFIRMED)];
+    send(&mut restarted, OutdatedPolicies { services });
+    set(&mut restarted, Kind::Access, 10, 0);
+    assert_eq!(Kind::Access.observe(&client), None);
+    set(&mut confirmed, Kind::Access, 10, 0);
+    assert_eq!(Kind::Access.observe(&client), Some(0));
+    set(&mut restarted, Kind::Access, 20, 7);
+    assert_eq!(Kind::Access.observe(&client), Some(7));
+}
+
+#[tokio::test]
 async fn an_older_assignment_applies_only_if_its_gateway_repeats_it() {
     let (client, [mut lost, mut feed]) = connected(INCARNATIONS);
     set(&mut feed, Kind::Assignment, 10, 3);
