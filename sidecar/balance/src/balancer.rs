@@ -4,7 +4,7 @@ mod diversion;
 mod eligibility;
 mod failing_operations;
 mod overflow;
-mod round_robin;
+mod spreading;
 
 pub use failing_operations::OperationKey;
 pub use overflow::OverflowCause;
@@ -17,7 +17,7 @@ use crate::spillover::{Spillover, TierLoad};
 use crate::{BalancerSettings, CallOutcome, LoadReport, LocalityTier, WaitingCall};
 use eligibility::{EjectionStatus, Eligibility, prefer_connected};
 use failing_operations::FailingOperations;
-use round_robin::RoundRobinFallback;
+use spreading::Spreading;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -80,8 +80,6 @@ pub struct BalancerChoice<K> {
     pub overflow: Option<OverflowCause>,
     call: WaitingCall,
     operation: Option<OperationKey>,
-    /// The fallback to round robin has chosen it.
-    is_in_turn: bool,
 }
 
 /// What the choice of an endpoint depends on, apart from the candidates.
@@ -112,7 +110,7 @@ pub struct Balancer<K> {
     call_interval: f64,
     /// The share of recent calls that overflowed to a farther tier.
     overflowed: f64,
-    round_robin: RoundRobinFallback,
+    spreading: Spreading,
     operations: FailingOperations<K>,
 }
 
@@ -129,7 +127,7 @@ impl<K: Copy + Ord> Balancer<K> {
             chosen_at: None,
             call_interval: 0.0,
             overflowed: 0.0,
-            round_robin: RoundRobinFallback::default(),
+            spreading: Spreading::new(jitter),
             operations: FailingOperations::new(),
         }
     }
@@ -219,11 +217,11 @@ impl<K: Copy + Ord> Balancer<K> {
         let preferred = candidates.get(at)?.tier;
         let mut overflow = None;
         // the low digits are independent of the first draw
-        let redraw = [random[1], random[2]].map(|value| (value * 65_536.0).fract());
-        let in_turn = if trial { None } else { self.next_in_turn(candidates, &eligible, at, now) };
-        let is_in_turn = in_turn.is_some();
-        if let Some(tier) = in_turn {
-            at = self.pick_of_two(candidates, &prefer_connected(candidates, tier), now, redraw)?;
+        let [_, first, second, third] = random.map(|value| (value * 65_536.0).fract());
+        let redraw = [first, second];
+        if let Some(shortest) = self.spread(candidates, &eligible, at, now, third) {
+            at = self.pick_of_two(candidates, &shortest, now, redraw)?;
+            trial = eligible.is_due(at);
             overflow = Some(OverflowCause::Overloaded);
         } else if (!trial || self.call_interval > RARE_CALL_INTERVAL)
             && let Some((cheaper, cause)) = self.overflow(candidates, &eligible, at, now, random[3])
@@ -265,8 +263,7 @@ impl<K: Copy + Ord> Balancer<K> {
             trial,
             overflow,
             operation,
-            is_in_turn,
-            call: endpoint.load.begin(),
+            call: endpoint.load.begin(now),
         })
     }
 
@@ -300,8 +297,7 @@ impl<K: Copy + Ord> Balancer<K> {
             trial: false,
             overflow: None,
             operation: None,
-            is_in_turn: false,
-            call: endpoint.load.begin(),
+            call: endpoint.load.begin(now),
         })
     }
 
@@ -340,7 +336,7 @@ impl<K: Copy + Ord> Balancer<K> {
         random: f64,
     ) -> Option<Ejection> {
         let is_left_to_overflow = match fault {
-            EndpointFault::Hung => self.timed_out(key, began, now),
+            EndpointFault::Hung => self.record_hang(key, began, now),
             EndpointFault::Broken => self.fails_elsewhere(self.endpoints.get(&key)?, now),
             EndpointFault::Refused | EndpointFault::Unresponsive => false,
         };
@@ -404,7 +400,7 @@ impl<K: Copy + Ord> Balancer<K> {
     /// Records that a selected connection ended or was never established. A trial without a result
     /// is repeated with another connection.
     pub fn ended(&mut self, choice: &BalancerChoice<K>, outcome: CallOutcome, now: Instant) {
-        self.record_for_diversion(choice, outcome, now);
+        self.record_operation(choice, outcome, now);
         let outcome =
             if outcome == CallOutcome::ClientError { CallOutcome::Succeeded } else { outcome };
         let Some(endpoint) = self.endpoints.get_mut(&choice.key) else { return };
@@ -416,13 +412,6 @@ impl<K: Copy + Ord> Balancer<K> {
         if choice.trial {
             endpoint.outlier.cancel_trial(now);
         }
-    }
-
-    /// Records a timeout without ejecting the endpoint. Returns whether its queue explains it.
-    pub fn timed_out(&mut self, key: K, began: Instant, now: Instant) -> bool {
-        let Some(endpoint) = self.endpoints.get_mut(&key) else { return false };
-        endpoint.load.record_timeout(now.saturating_duration_since(began).as_secs_f64(), now);
-        endpoint.load.is_queue_too_long
     }
 
     /// Whether the endpoint may be connected to in advance: it is not ejected, or its ejection has

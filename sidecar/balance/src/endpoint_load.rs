@@ -1,6 +1,7 @@
 //! What one caller knows about the queue and the failures of an endpoint.
 
 use crate::failure_rate::FailureRate;
+use crate::load_estimator::return_time;
 use crate::{CallOutcome, LoadEstimator, LoadReport, WaitingCall};
 use std::time::{Duration, Instant};
 
@@ -8,12 +9,16 @@ use std::time::{Duration, Instant};
 const SAFE_UTILIZATION: f64 = 0.5;
 /// Reported failures concern other callers once this one has missed so many that were expected.
 const MAX_MISSED_FAILURES: f64 = 3.0;
-/// From this reported failure rate, an endpoint without a known rate limit has a fault.
-const FAULTY_RATE: f64 = 0.25;
+/// From this failure rate, an endpoint that is not overloaded has a fault.
+const FAULTY_RATE: f64 = 0.03;
+/// A reported spread stays unchanged for this share of the time in which it falls to 0.
+const SPREAD_FRESHNESS: f64 = 0.1;
 /// An assumed failure rate counts like this many results.
 const ASSUMED_CALLS: f64 = 10.0;
 /// Standard deviations between the count of failures and its lower bound.
 const CONFIDENCE: f64 = 1.5;
+/// A report covers 200 calls. With a wider margin, a fault in 2% of them would never be proven.
+const REPORTED_CONFIDENCE: f64 = 1.0;
 /// Without reports, each caller pays for its own evidence. It needs less if responses also take
 /// [`SLOW_RATIO`] times as long as usual.
 const UNREPORTED_CONFIDENCE: f64 = 0.3;
@@ -27,7 +32,16 @@ const MAX_INTERVAL: f64 = 3.0;
 /// Failures are persistent if this many recent calls have failed, some of them long ago. They are
 /// remembered as by a caller with [`PERSISTENT_INTERVAL`], which makes tries less frequent.
 const FEW_FAILURES: u32 = 5;
-const PERSISTENT_INTERVAL: f64 = 1.5;
+const PERSISTENT_INTERVAL: f64 = 2.0;
+
+/// The timeouts since the latest success.
+#[derive(Clone, Copy, Debug)]
+struct Timeouts {
+    count: u32,
+    /// When the last one happened, and after how many seconds.
+    at: Instant,
+    seconds: f64,
+}
 
 /// The latest load report of an endpoint, and the caller's own results.
 #[derive(Debug, Default)]
@@ -51,16 +65,17 @@ pub(crate) struct EndpointLoad {
     last_latency: f64,
     /// Successful calls in a row that took longer than usual.
     slow_calls: u8,
-    /// When the queue last caused a timeout, and after how many seconds.
-    timed_out: Option<(Instant, f64)>,
+    /// Whether the queue has caused one of the `timeouts`.
+    has_backlog: bool,
     /// Such calls that have not ended yet.
     excused: u32,
     failed_at: Option<Instant>,
+    timeouts: Option<Timeouts>,
 }
 
 impl EndpointLoad {
-    pub(crate) fn begin(&mut self) -> WaitingCall {
-        self.own.begin()
+    pub(crate) fn begin(&mut self, now: Instant) -> WaitingCall {
+        if self.sends_reports { self.own.begin() } else { self.own.arrive(now) }
     }
 
     /// Ends the wait of `call`. Returns the outcome to hold against the endpoint.
@@ -78,20 +93,26 @@ impl EndpointLoad {
             let is_reported = self.sends_reports && queued - self.report.baseline > half;
             // a short queue can cause timeouts before any response reports it
             let is_observed = (call.ahead.max(self.report.waiting) > 1 || self.is_queue_too_long)
-                && (self.report.baseline..self.last_latency).contains(&half);
+                && self.last_latency > half
+                && self.last_latency.min(elapsed.as_secs_f64()) > self.report.baseline * SLOW_RATIO;
             self.is_queue_too_long = is_reported || is_observed;
         } else if queued == 0.0 {
             self.is_queue_too_long = false;
         }
         if outcome == CallOutcome::Succeeded {
             self.last_latency = elapsed.as_secs_f64();
-            self.timed_out = None;
+            self.has_backlog = false;
+            self.timeouts = None;
             let is_slow = self.last_latency > self.report.baseline * SLOW_RATIO;
             self.slow_calls = if is_slow { self.slow_calls.saturating_add(1) } else { 0 };
         }
         if let Some(report) = report {
             self.own.cancel();
             self.sends_reports = true;
+            if report.may_fail_caller && !self.report.may_fail_caller {
+                // each of many callers would otherwise need a failure of its own
+                self.successes_since_failure = Some(0);
+            }
             self.report = report;
         } else if self.sends_reports
             || matches!(outcome, CallOutcome::Refused | CallOutcome::Unknown)
@@ -112,21 +133,34 @@ impl EndpointLoad {
         }
     }
 
+    /// Blames the queue for a timeout after `seconds`, unless there is a fault or long silence.
+    pub(crate) fn assume_queue(&mut self, seconds: f64, now: Instant) {
+        self.is_queue_too_long |=
+            !self.has_confirmed_fault() && self.age(now) < seconds * MAX_BACKLOG;
+    }
+
     /// Counts a timeout after `seconds` as load, if the queue explains it. As a failure, it would
     /// keep all calls away long after the queue is gone, and they would overload the next endpoint.
-    pub(crate) fn record_timeout(&mut self, seconds: f64, now: Instant) {
+    /// Returns the number of timeouts in a row.
+    pub(crate) fn record_timeout(&mut self, seconds: f64, now: Instant) -> u32 {
+        let count = self.timeouts.map_or(1, |earlier| earlier.count.saturating_add(1));
+        self.timeouts = Some(Timeouts { count, at: now, seconds });
         if self.is_queue_too_long && self.sends_reports && self.age(now) < seconds * MAX_BACKLOG {
-            self.timed_out = Some((now, seconds));
+            self.has_backlog = true;
             self.excused += 1;
             if self.report.delay_per_call == 0.0 {
                 self.report.delay_per_call = seconds / (self.waiting(1.0) + 1.0);
             }
         }
+        count
     }
 
     /// The seconds of work that abandoned calls have left behind. No report includes them.
     pub(crate) fn backlog(&self, memory: f64, now: Instant) -> f64 {
-        let Some((at, seconds)) = self.timed_out else { return 0.0 };
+        if !self.has_backlog {
+            return 0.0;
+        }
+        let Some(Timeouts { at, seconds, .. }) = self.timeouts else { return 0.0 };
         let age = now.saturating_duration_since(at).as_secs_f64();
         seconds * (-age / memory.max(seconds)).exp()
     }
@@ -183,24 +217,38 @@ impl EndpointLoad {
         }
     }
 
-    /// Whether few of the latest calls have failed.
-    pub(crate) fn mostly_succeeds(&self) -> bool {
-        self.history.count_ones() < FEW_FAILURES
+    /// The share of its calls that should be spread over all localities.
+    pub(crate) fn spread(&self, now: Instant) -> f64 {
+        let reported = self.report.spread;
+        if reported == 0.0 {
+            return 0.0;
+        }
+        let fallen = self.age(now) / return_time(self.report.baseline);
+        (reported * (1.0 + SPREAD_FRESHNESS) - fallen).clamp(0.0, reported)
     }
 
-    /// Whether round robin may use it: it has no queue, and no fault.
-    pub(crate) fn takes_turns(&self, now: Instant) -> bool {
-        let waiting = self.waiting((-self.age(now)).exp());
-        waiting * self.report.delay_per_call <= self.report.baseline
-            && self.shed_risk(waiting) == 0.0
-            && !self.is_faulty(now)
+    /// The calls that it probably still works on, including those that have timed out.
+    pub(crate) fn queue_length(&self, now: Instant) -> f64 {
+        let remaining = |age: f64, duration: f64| (-age / duration.max(0.001)).exp();
+        let abandoned = self.timeouts.map_or(0.0, |Timeouts { count, at, seconds }| {
+            f64::from(count) * remaining(now.saturating_duration_since(at).as_secs_f64(), seconds)
+        });
+        self.waiting(remaining(self.age(now), self.report.latency)) + abandoned
     }
 
-    /// Whether it fails more calls than a rate limit explains.
+    /// Whether it fails calls for another reason than overload.
     pub(crate) fn is_faulty(&self, now: Instant) -> bool {
-        self.history.trailing_ones() >= FEW_FAILURES
-            || (!self.report.sheds_bursts
-                && self.reported_failures().lower_bound(CONFIDENCE, now) >= FAULTY_RATE)
+        let sheds = self.report.spread > 0.0 && self.history.trailing_ones() < FEW_FAILURES;
+        if sheds || self.is_queue_too_long {
+            return false;
+        }
+        let reported = self.reported_failures().lower_bound(CONFIDENCE, now);
+        self.proven_failure_rate(now).max(reported) >= FAULTY_RATE
+    }
+
+    /// Whether its sidecar reports failures that concern this caller.
+    pub(crate) fn has_confirmed_fault(&self) -> bool {
+        self.sends_reports && self.report.may_fail_caller
     }
 
     pub(crate) fn has_report(&self) -> bool {
@@ -214,7 +262,7 @@ impl EndpointLoad {
 
     /// Whether the endpoint has reported a standing queue or a limit, or has a backlog.
     pub(crate) fn is_congested(&self) -> bool {
-        self.report.delay_per_call > 0.0 || self.report.limit > 0 || self.timed_out.is_some()
+        self.report.delay_per_call > 0.0 || self.report.limit > 0 || self.has_backlog
     }
 
     /// The calls that a new one would find waiting. As in C3 (Suresh et al., 2015), the caller's
@@ -241,7 +289,8 @@ impl EndpointLoad {
         let is_slow = !self.sends_reports && self.slow_calls > 1 && self.age(now) < SLOW_MEMORY;
         let confidence = if is_slow { UNREPORTED_CONFIDENCE } else { CONFIDENCE };
         let own = self.failures.lower_bound(confidence, now);
-        let reported = self.reported_failures().lower_bound(CONFIDENCE, now);
+        let confidence = if self.has_confirmed_fault() { REPORTED_CONFIDENCE } else { CONFIDENCE };
+        let reported = self.reported_failures().lower_bound(confidence, now);
         if f64::from(successes) * reported < MAX_MISSED_FAILURES { own.max(reported) } else { own }
     }
 
@@ -270,6 +319,7 @@ impl EndpointLoad {
             calls: self.report.calls.into(),
             updated: self.reported_at,
             time_scale: self.report.baseline,
+            covers_all_callers: self.sends_reports,
         }
     }
 }

@@ -7,6 +7,9 @@ use std::time::Instant;
 const WINDOW: f64 = 200.0;
 /// The time constant of the counts, in seconds. A full window of failures expires in 45 s.
 const MEMORY: f64 = 10.0;
+/// A lower rate takes more calls to prove, so a server's counts last longer.
+const LOW_RATE: f64 = 0.1;
+const LOW_RATE_MEMORY: f64 = 20.0;
 
 /// Exponentially weighted counts of calls and failures.
 #[derive(Clone, Copy, Debug, Default)]
@@ -16,6 +19,7 @@ pub(crate) struct FailureRate {
     pub(crate) updated: Option<Instant>,
     /// The seconds that one more result takes, which determine the [`pace`].
     pub(crate) time_scale: f64,
+    pub(crate) covers_all_callers: bool,
 }
 
 impl FailureRate {
@@ -53,7 +57,9 @@ impl FailureRate {
 
     fn decay(&self, now: Instant) -> f64 {
         let Some(updated) = self.updated else { return 0.0 };
-        (-now.saturating_duration_since(updated).as_secs_f64() / (MEMORY * pace(self.time_scale)))
+        let is_low = self.covers_all_callers && self.failures < self.calls * LOW_RATE;
+        let memory = if is_low { LOW_RATE_MEMORY } else { MEMORY };
+        (-now.saturating_duration_since(updated).as_secs_f64() / (memory * pace(self.time_scale)))
             .exp()
     }
 }

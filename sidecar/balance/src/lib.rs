@@ -15,7 +15,8 @@
 //!
 //! If the winner queues, sheds or fails calls, its expected cost is compared with that of all other
 //! endpoints in all tiers, and the call may move ([`OverflowCause`]). The costs come from the
-//! [`LoadReport`]s that each server's [`LoadEstimator`] sends with its responses.
+//! [`LoadReport`]s that each server's [`LoadEstimator`] sends with its responses. If a server
+//! loses calls to overload anyway, it reports a share of calls to spread over all tiers.
 //!
 //! A broken endpoint is ejected ([`EndpointFault`]) and must pass a trial connection to regain its
 //! share. Endpoints are not blamed for an unreachable cluster: [`SuspectClusters`] tracks those, so

@@ -1,21 +1,34 @@
 //! Derives an endpoint's load from the calls that it gets.
 
+mod abandoned;
+mod failed_callers;
+mod overload;
 mod queue;
 mod quota;
-mod rate_limit;
 mod shed_limit;
+
+pub(crate) use overload::return_time;
 
 use crate::failure_rate::FailureRate;
 use crate::load_report::LoadReport;
 use crate::pace::pace;
+use abandoned::{AbandonCause, AbandonClassifier};
+use failed_callers::FailedCallers;
+use overload::{NEUTRAL_SCORE, OverloadDetector};
 use queue::QueueDetector;
 use quota::QuotaDetector;
-use rate_limit::RateLimitDetector;
 use shed_limit::ShedLimit;
 use std::time::{Duration, Instant};
 
 /// How long after its last call a local caller still has priority.
 const LOCAL_CALLER_MEMORY: Duration = Duration::from_secs(10);
+/// A call that is shed from a long queue counts this little for spreading. Costs see such a queue
+/// in time, and move fewer calls.
+const LONG_QUEUE_WEIGHT: f64 = 0.1;
+/// A caller with fewer waiting calls on average cannot tell the load from its own.
+const MIN_OWN_CONCURRENCY: f64 = 0.5;
+/// Fewer recent failures are no reason to warn a caller.
+const MIN_FAILURES: f64 = 2.0;
 
 /// What the result of a call says about its endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,7 +64,8 @@ impl CallOutcome {
 pub struct WaitingCall {
     /// The number of calls that were waiting when it arrived.
     pub(crate) ahead: u32,
-    is_in_burst: bool,
+    /// How many standard deviations the load was above its mean then.
+    load_score: f64,
 }
 
 /// Estimates the load on one port of an endpoint. The server's sidecar runs it on the calls of all
@@ -61,25 +75,30 @@ pub struct LoadEstimator {
     /// It sees the calls of one caller only, so a few of them prove no queue.
     pub(crate) is_partial: bool,
     waiting: u32,
+    abandoned: AbandonClassifier,
     queue: QueueDetector,
     limit: ShedLimit,
     quota: QuotaDetector,
-    rate_limit: RateLimitDetector,
+    overload: OverloadDetector,
+    /// The spread comes from throttled calls, and a quota may yet explain them.
+    may_be_quota: bool,
     failures: FailureRate,
+    failed_callers: FailedCallers,
     local_callers_until: Option<Instant>,
 }
 
 impl LoadEstimator {
     /// Counts a new call, until [`finish`](Self::finish).
-    pub fn begin(&mut self) -> WaitingCall {
-        let call = WaitingCall { ahead: self.waiting, is_in_burst: false };
-        self.waiting = self.waiting.saturating_add(1);
-        call
+    pub fn arrive(&mut self, now: Instant) -> WaitingCall {
+        let load_score = self.overload.record_arrival(self.waiting, now);
+        WaitingCall { load_score, ..self.begin() }
     }
 
-    /// Like [`begin`](Self::begin), for an estimator that sees the arrivals of all callers.
-    pub fn arrive(&mut self, now: Instant) -> WaitingCall {
-        WaitingCall { is_in_burst: self.rate_limit.record_arrival(now), ..self.begin() }
+    /// Like [`arrive`](Self::arrive), for a call that will end in [`cancel`](Self::cancel).
+    pub(crate) fn begin(&mut self) -> WaitingCall {
+        let call = WaitingCall { ahead: self.waiting, load_score: 0.0 };
+        self.waiting = self.waiting.saturating_add(1);
+        call
     }
 
     /// Records that a caller is in the endpoint's own cluster.
@@ -103,6 +122,7 @@ impl LoadEstimator {
         let mut is_explained = false;
         match outcome {
             CallOutcome::Succeeded | CallOutcome::ClientError => {
+                self.abandoned.record_success(seconds, now);
                 self.failures.record(false, now);
                 self.quota.record_served(caller);
                 is_explained = self.quota.is_over_quota(caller, now);
@@ -114,28 +134,57 @@ impl LoadEstimator {
                 self.quota.baseline = self.queue.baseline;
                 self.failures.time_scale = self.queue.baseline;
             }
-            CallOutcome::Abandoned if seconds > self.queue.latency => {
-                self.queue.record(seconds, ahead, now);
+            CallOutcome::Abandoned => self.record_abandoned(call, caller, seconds, now),
+            CallOutcome::Throttled if self.quota.explains(caller, now) => {
+                is_explained = true;
+                if std::mem::take(&mut self.may_be_quota) {
+                    self.overload.retract();
+                }
             }
-            CallOutcome::Throttled if self.quota.explains(caller, now) => is_explained = true,
             CallOutcome::Throttled | CallOutcome::Unavailable => {
                 // shedding takes less time than the work that it saves
-                is_explained = seconds < self.queue.latency / 2.0
-                    && self.limit.explains(ahead, self.queue.ahead, now);
+                let is_fast = seconds < self.queue.latency / 2.0;
+                is_explained = is_fast && self.limit.explains(ahead, self.queue.ahead, now);
+                self.may_be_quota = outcome == CallOutcome::Throttled
+                    && (self.may_be_quota || self.overload.spread() == 0.0);
+                let is_foreseeable = is_fast && self.queue.is_long(ahead);
+                self.record_loss(
+                    call.load_score,
+                    if is_foreseeable { LONG_QUEUE_WEIGHT } else { 1.0 },
+                );
             }
-            CallOutcome::Failed
-            | CallOutcome::Abandoned
-            | CallOutcome::Refused
-            | CallOutcome::Unknown => {}
+            CallOutcome::Failed | CallOutcome::Refused | CallOutcome::Unknown => {}
         }
         if outcome.is_error() && !is_explained {
-            self.failures.record(true, now);
+            self.record_failure(caller, now);
         }
-        let is_shed = matches!(outcome, CallOutcome::Throttled | CallOutcome::Unavailable);
-        if is_shed && !is_explained {
-            self.rate_limit.record_rejection(call.is_in_burst, now);
+        LoadReport { is_explained, ..self.report(caller, now) }
+    }
+
+    fn record_abandoned(&mut self, call: WaitingCall, caller: u64, seconds: f64, now: Instant) {
+        match self.abandoned.classify(seconds, self.queue.baseline, now) {
+            AbandonCause::Queue => self.record_loss(call.load_score, 1.0),
+            // such a call times out whatever the load is when it arrives
+            AbandonCause::Backlog => self.record_loss(call.load_score.max(NEUTRAL_SCORE), 1.0),
+            AbandonCause::Hang if !self.is_partial => self.record_failure(caller, now),
+            AbandonCause::Hang | AbandonCause::Cancelled => {}
         }
-        LoadReport { is_explained, ..self.report(now) }
+        if seconds > self.queue.latency {
+            self.queue.record(seconds, call.ahead.into(), now);
+        }
+    }
+
+    fn record_failure(&mut self, caller: u64, now: Instant) {
+        self.failures.covers_all_callers = !self.is_partial;
+        self.failures.record(true, now);
+        self.failed_callers.record(caller);
+    }
+
+    fn record_loss(&mut self, mut score: f64, weight: f64) {
+        if self.is_partial && self.queue.baseline_ahead < MIN_OWN_CONCURRENCY {
+            score = self.overload.assumed_score(score);
+        }
+        self.overload.record_loss(score, weight, self.queue.baseline);
     }
 
     /// Records that a call failed after a successful response head.
@@ -143,6 +192,7 @@ impl LoadEstimator {
         if outcome == CallOutcome::Throttled && self.quota.explains(caller, now) {
             return;
         }
+        self.failed_callers.record(caller);
         self.failures.failures = (self.failures.failures + 1.0).min(self.failures.calls);
     }
 
@@ -151,7 +201,7 @@ impl LoadEstimator {
         LoadReport {
             waiting: self.waiting.saturating_sub(1),
             is_explained: self.quota.is_over_quota(caller, now),
-            ..self.report(now)
+            ..self.report(caller, now)
         }
     }
 
@@ -165,7 +215,7 @@ impl LoadEstimator {
     }
 
     #[expect(clippy::cast_possible_truncation, reason = "the casts saturate")]
-    fn report(&self, now: Instant) -> LoadReport {
+    fn report(&self, caller: u64, now: Instant) -> LoadReport {
         LoadReport {
             waiting: self.waiting,
             latency: self.queue.latency,
@@ -175,8 +225,11 @@ impl LoadEstimator {
             failures: (self.failures.failures + 0.5) as u8,
             calls: (self.failures.calls + 0.5) as u8,
             is_explained: false,
+            may_fail_caller: self.failures.failures > MIN_FAILURES
+                && self.overload.spread() == 0.0
+                && self.failed_callers.may_include(caller),
             has_local_callers: self.local_callers_until > Some(now),
-            sheds_bursts: self.rate_limit.is_detected(now),
+            spread: self.overload.spread(),
         }
     }
 }

@@ -7,7 +7,10 @@ pub(crate) const MAX_LATENCY: Duration = Duration::from_secs(600);
 
 const IS_EXPLAINED: u8 = 1;
 const HAS_LOCAL_CALLERS: u8 = 2;
-const SHEDS_BURSTS: u8 = 4;
+const MAY_FAIL_CALLER: u8 = 4;
+/// The other bits of the last byte hold the spread, in this many steps.
+const SPREAD_STEPS: f64 = 31.0;
+const SPREAD_SHIFT: u8 = 3;
 
 /// The load on one port of an endpoint, from all its callers. Times are in seconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -30,17 +33,15 @@ pub struct LoadReport {
     pub is_explained: bool,
     /// The endpoint has callers in its own cluster.
     pub(crate) has_local_callers: bool,
-    /// The application has recently shed calls because they arrived too quickly.
-    pub(crate) sheds_bursts: bool,
+    /// The failures are not from overload, and not limited to a few other identities.
+    pub(crate) may_fail_caller: bool,
+    /// The share of calls that should ignore locality, because load has made calls fail here.
+    pub(crate) spread: f64,
 }
 
 impl LoadReport {
     /// The length of the encoding.
     pub const LENGTH: usize = 21;
-
-    pub(crate) fn failure_rate(&self) -> f64 {
-        f64::from(self.failures) / f64::from(self.calls.max(1))
-    }
 
     /// Encodes the fields in their order: big-endian, with times in microseconds.
     #[expect(clippy::cast_possible_truncation, reason = "the cast saturates")]
@@ -56,11 +57,12 @@ impl LoadReport {
         bytes[19] = self.calls;
         bytes[20] = (u8::from(self.is_explained) * IS_EXPLAINED)
             | (u8::from(self.has_local_callers) * HAS_LOCAL_CALLERS)
-            | (u8::from(self.sheds_bursts) * SHEDS_BURSTS);
+            | (u8::from(self.may_fail_caller) * MAY_FAIL_CALLER)
+            | ((self.spread * SPREAD_STEPS + 0.5) as u8) << SPREAD_SHIFT;
         bytes
     }
 
-    /// Decodes a peer's report. Values are clamped, and unknown flags are ignored.
+    /// Decodes a peer's report. Values are clamped.
     pub fn decode(bytes: &[u8; Self::LENGTH]) -> Self {
         let word = |at: usize| u32::from_be_bytes(std::array::from_fn(|index| bytes[at + index]));
         let seconds = |at| (f64::from(word(at)) / 1e6).min(MAX_LATENCY.as_secs_f64());
@@ -74,7 +76,8 @@ impl LoadReport {
             calls: bytes[19],
             is_explained: bytes[20] & IS_EXPLAINED != 0,
             has_local_callers: bytes[20] & HAS_LOCAL_CALLERS != 0,
-            sheds_bursts: bytes[20] & SHEDS_BURSTS != 0,
+            may_fail_caller: bytes[20] & MAY_FAIL_CALLER != 0,
+            spread: f64::from(bytes[20] >> SPREAD_SHIFT) / SPREAD_STEPS,
         }
     }
 }
@@ -96,9 +99,10 @@ mod tests {
             calls: 5,
             is_explained: false,
             has_local_callers: true,
-            sheds_bursts: false,
+            may_fail_caller: false,
+            spread: 1.0,
         };
-        let bytes = [0, 0, 1, 2, 0, 0, 3, 232, 0, 0, 1, 0, 0, 0, 0, 9, 1, 44, 4, 5, 2];
+        let bytes = [0, 0, 1, 2, 0, 0, 3, 232, 0, 0, 1, 0, 0, 0, 0, 9, 1, 44, 4, 5, 250];
         assert_eq!(report.encode(), bytes);
     }
 

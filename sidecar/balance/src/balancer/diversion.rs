@@ -11,8 +11,6 @@ use std::time::Instant;
 /// that calls rarely would otherwise have forgotten it by its next call.
 const QUEUE_MEMORY_CALLS: f64 = 8.0;
 const QUEUE_MEMORY_SECONDS: (f64, f64) = (1.0, 20.0);
-/// Other places have proved better if this share of the recent calls has gone there.
-const SUBSTANTIAL_OVERFLOW: f64 = 0.1;
 
 impl<K: Copy + Ord> Balancer<K> {
     /// The candidates that should get the call instead of the one at the index `preferred`.
@@ -42,44 +40,6 @@ impl<K: Copy + Ord> Balancer<K> {
         CostComparison::new(from, &others, memory, self.call_interval, now).decide(random)
     }
 
-    /// The candidates of the tier whose turn it is, if round robin is in use. A tier has a turn for
-    /// each endpoint.
-    pub(super) fn next_in_turn(
-        &mut self,
-        candidates: &[EndpointCandidate<K>],
-        eligible: &Eligibility,
-        preferred: usize,
-        now: Instant,
-    ) -> Option<Vec<usize>> {
-        let turn = self.round_robin.next_turn(now)?;
-        // a fault nearby explains the rejections, and costs move fewer calls for it
-        let nearby = candidates.iter().filter(|one| one.tier == candidates[preferred].tier);
-        if nearby.filter_map(|one| self.endpoints.get(&one.key)).any(|one| one.load.is_faulty(now))
-        {
-            return None;
-        }
-        let own = &self.endpoints.get(&candidates[preferred].key)?.load;
-        let has_room = |at: &usize| {
-            let endpoint = self.endpoints.get(&candidates[*at].key);
-            eligible.available(*at)
-                && endpoint.is_some_and(|endpoint| {
-                    let report = endpoint.load.report;
-                    let is_reserved = candidates[*at].tier.is_remote()
-                        && report.has_local_callers
-                        && report.sheds_bursts;
-                    endpoint.load.takes_turns(now)
-                        && !is_reserved
-                        && endpoint.load.added_refusals(own, now) == 0.0
-                })
-        };
-        let targets = eligible.overflow_targets(candidates, preferred);
-        let mut all: Vec<usize> = targets.chain([preferred]).filter(has_room).collect();
-        all.sort_unstable();
-        let tier = candidates[all[turn.checked_rem(all.len())?]].tier;
-        all.retain(|at| candidates[*at].tier == tier);
-        Some(all)
-    }
-
     /// The nearest candidates that may serve `operation`, if the one at `chosen` keeps failing it.
     pub(super) fn others_for(
         &mut self,
@@ -102,8 +62,8 @@ impl<K: Copy + Ord> Balancer<K> {
         Some(others)
     }
 
-    /// Records the `outcome` of a call for its operation, and for the fallback to round robin.
-    pub(super) fn record_for_diversion(
+    /// Records the `outcome` of a call for its operation.
+    pub(super) fn record_operation(
         &mut self,
         choice: &BalancerChoice<K>,
         outcome: CallOutcome,
@@ -118,26 +78,5 @@ impl<K: Copy + Ord> Balancer<K> {
             }
             _ => {}
         }
-        let Some(endpoint) = self.endpoints.get(&choice.key) else { return };
-        if choice.is_in_turn {
-            // Even if the load exceeds all rate limits, evenly spaced calls use them best. A single
-            // report may be a false alarm.
-            if self.endpoints.values().filter(|one| one.load.report.sheds_bursts).count() > 1 {
-                return;
-            }
-            if choice.overflow.is_some() {
-                self.round_robin.record_farther(&endpoint.load.report, now);
-            }
-            return self.round_robin.record_in_turn(outcome.is_error(), now);
-        }
-        // costs keep calls below a known limit on concurrency
-        let may_limit_rate = endpoint.load.mostly_succeeds() && endpoint.load.report.limit == 0;
-        if may_limit_rate && choice.overflow.is_none() && !endpoint.is_only_candidate {
-            self.round_robin.record_preferred(&endpoint.load.report, now);
-        }
-        let is_shed = matches!(outcome, CallOutcome::Throttled | CallOutcome::Unavailable)
-            && may_limit_rate
-            && self.overflowed > SUBSTANTIAL_OVERFLOW;
-        self.round_robin.record_by_cost(is_shed, now);
     }
 }

@@ -14,6 +14,8 @@ use std::time::Instant;
 /// A failure costs this many usual response times, and at least [`MIN_FAILURE_PENALTY`] seconds.
 const FAILURE_PENALTY: f64 = 50.0;
 const MIN_FAILURE_PENALTY: f64 = 5.0;
+/// It costs this many times more if the server confirms a fault, so that 2% are a reason to move.
+const CONFIRMED_FAULT_RATIO: f64 = 2.0;
 /// A failure rate up to this is no reason to move.
 const TOLERATED_FAILURES: f64 = 0.005;
 /// The assumed chance of being shed at the limit.
@@ -103,8 +105,12 @@ impl<'a> CostComparison<'a> {
     ) -> Self {
         let floor = preferred.load.report.baseline.max(0.001);
         let slowest = others.iter().map(|other| other.load.report.baseline).fold(floor, f64::max);
-        let penalty = (slowest * FAILURE_PENALTY).max(MIN_FAILURE_PENALTY);
-        let failing = preferred.load.likely_failure_rate(now).max(TOLERATED_FAILURES);
+        let mut penalty = (slowest * FAILURE_PENALTY).max(MIN_FAILURE_PENALTY);
+        if preferred.load.has_confirmed_fault() {
+            penalty *= CONFIRMED_FAULT_RATIO;
+        }
+        let shedding = SHED_CHANCE_AT_LIMIT * preferred.load.shed_risk(preferred.load.waiting(1.0));
+        let failing = preferred.load.likely_failure_rate(now).max(shedding).max(TOLERATED_FAILURES);
         let calls = (FAILURES_PER_TRY * (1.0 - failing) / failing).max(0.0) + MIN_CALLS_PER_TRY;
         let failure_memory = (calls * others.len() as f64 * call_interval).max(floor);
         Self { preferred, others, floor, penalty, queue_memory, failure_memory, now }
@@ -154,7 +160,11 @@ impl<'a> CostComparison<'a> {
                 if cause == OverflowCause::Overloaded && self.is_reserved(other, random) {
                     continue;
                 }
-                let time = self.response_time(other, newest, unknown);
+                let mut time = self.response_time(other, newest, unknown);
+                if cause == OverflowCause::Failing && other.tier == self.preferred.tier {
+                    // all callers would otherwise leave the tier at the same queue length
+                    time = self.floor + (time - self.floor) * 2.0 * (random * 256.0).fract();
+                }
                 let least = if other.load.has_report() { 0.0 } else { assumed };
                 let refused = other.load.added_refusals(self.preferred.load, self.now);
                 let failing = (self.failure_rate(other.load).max(least) + refused) * self.penalty;

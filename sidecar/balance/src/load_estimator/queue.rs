@@ -56,7 +56,7 @@ pub(super) struct QueueDetector {
     /// How many calls were waiting when a recent one arrived.
     pub(super) ahead: f64,
     pub(super) baseline: f64,
-    baseline_ahead: f64,
+    pub(super) baseline_ahead: f64,
     baseline_samples: f64,
     above_baseline: u32,
     /// Calls that have bypassed the queue, beyond the allowance.
@@ -123,6 +123,11 @@ impl QueueDetector {
         {
             self.hold(latency, now);
         }
+    }
+
+    /// Whether a call with `ahead` others before it is in a queue that callers can see.
+    pub(super) fn is_long(&self, ahead: f64) -> bool {
+        ahead >= self.baseline_ahead * 2.0 + MIN_LENGTH
     }
 
     fn is_small(&self) -> bool {

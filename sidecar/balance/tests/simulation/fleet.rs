@@ -2,6 +2,7 @@
 //! also runs with a random choice of endpoint. `SEEDS` sets their number, and `SEED` runs one.
 
 mod engine;
+mod lost_calls;
 mod measures;
 mod scenario;
 mod single_client;
@@ -41,11 +42,11 @@ impl Summary {
 
     fn is_acceptable(&self, scenario: &Scenario) -> bool {
         let max_moved = match scenario.situation {
-            // bursts reach the limits of small servers
+            // bursts reach the limits of small servers, and shed calls are a reason to spread
             Situation::Calm | Situation::LongPolls | Situation::Quota
                 if scenario.servers.iter().any(|server| server.limit < 20) =>
             {
-                10.0
+                50.0
             }
             Situation::LongPolls if !scenario.has_reports => 5.0,
             Situation::Calm | Situation::LongPolls | Situation::Quota => 1.0,
@@ -53,7 +54,7 @@ impl Summary {
             Situation::CommonError
                 if matches!(scenario.variant, Variant::NoReports | Variant::SlowResponses) =>
             {
-                45.0
+                60.0
             }
             // each client has to try other places to learn that they are no better
             Situation::SlowDatabase if scenario.variant == Variant::CacheHits => 20.0,
@@ -87,14 +88,20 @@ fn print_rows<G: Debug + PartialEq>(
     }
 }
 
+fn number(variable: &str) -> Option<u64> {
+    std::env::var(variable).ok()?.parse().ok()
+}
+
+fn seeds(usual_count: u64) -> Range<u64> {
+    number("SEED").map_or(0..number("SEEDS").unwrap_or(usual_count), |seed| seed..seed + 1)
+}
+
 #[test]
 fn success_matches_a_random_choice_and_traffic_is_steady() {
-    let number = |name| std::env::var(name).ok()?.parse::<u64>().ok();
     let only = number("SEED");
-    let seeds = only.map_or(0..number("SEEDS").unwrap_or(10), |seed| seed..seed + 1);
     let mut results = Vec::new();
     let mut failed = Vec::new();
-    for seed in seeds {
+    for seed in seeds(10) {
         let scenario = Scenario::generate(seed);
         let balanced = simulate(&scenario, Policy::Balanced);
         let summary = Summary::new(&scenario, &balanced);

@@ -70,9 +70,9 @@ fn a_quota_or_the_errors_of_another_caller_move_nothing() {
     {
         let mut server = LoadEstimator::default();
         let causes = moved(FAR, |now| {
-            let call = server.begin();
+            let call = server.arrive(now);
             server.finish(call, 1, other, ms(10), now);
-            let call = server.begin();
+            let call = server.arrive(now);
             (own, Some(server.finish(call, 2, own, ms(10), now)))
         });
         assert_eq!(!causes.is_empty(), moves, "{own:?} beside {other:?}");

@@ -224,7 +224,8 @@ impl<'a> Engine<'a> {
         let mut database = 0.0;
         if self.is_incident() {
             if self.random.unit() < spec.failing {
-                return (scenario.error, AT_ONCE);
+                let hangs = scenario.error == Some(CallOutcome::Abandoned);
+                return (scenario.error, if hangs { scenario.timeout } else { AT_ONCE });
             }
             if scenario.situation == Situation::Quota && client == 0 {
                 return (Some(CallOutcome::Throttled), AT_ONCE);

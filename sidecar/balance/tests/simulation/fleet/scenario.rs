@@ -111,7 +111,7 @@ pub(super) struct Scenario {
     /// The mean work per call in seconds, and the share of it that is exponentially distributed.
     pub(super) work: f64,
     pub(super) variation: f64,
-    /// How failing servers answer; `None` for a reset.
+    /// How failing servers answer; `None` for a reset, and `Abandoned` for a hang.
     pub(super) error: Option<CallOutcome>,
     /// The delay in seconds that a database adds during the incident.
     pub(super) database: f64,
@@ -120,6 +120,8 @@ pub(super) struct Scenario {
     /// A factor on the rates in the first 6 s of the incident.
     pub(super) spike: f64,
     pub(super) has_reports: bool,
+    /// The balancers see all times this much longer, so that slow services get enough calls.
+    pub(super) time_scale: f64,
 }
 
 impl Scenario {
@@ -140,6 +142,7 @@ impl Scenario {
             timeout: 2.0,
             spike: 1.0,
             has_reports: true,
+            time_scale: 1.0,
         }
     }
 
@@ -181,7 +184,7 @@ impl Scenario {
     /// How long simulated `seconds` are for the balancers and estimators.
     pub(super) fn duration(&self, seconds: f64) -> Duration {
         let scale = if self.variant == Variant::SlowResponses { 15.0 / self.work } else { 1.0 };
-        Duration::from_secs_f64(seconds * scale)
+        Duration::from_secs_f64(seconds * scale * self.time_scale)
     }
 
     /// The busiest client calls about 20 times as often as the quietest.
