@@ -59,6 +59,10 @@ impl SidecarSession<'_> {
     /// Sends an ingress the policies of new backends, or those of all if any policy has changed.
     async fn send_backend_policies(&mut self) -> Result<(), SidecarSessionError> {
         let Some(entries) = &self.sent_edges.ingress else { return Ok(()) };
+        if self.state.replica.is_unconfirmed() {
+            // the ingress keeps the policies that it uses, and refuses calls to other backends
+            return Ok(());
+        }
         let backends: BTreeSet<_> = backend_services(entries).collect();
         let own = self.state.replica.node.cluster();
         let catalog = self.state.replica.catalog();

@@ -266,10 +266,10 @@ impl Configuration {
         let delivery = store.delivery(source, revision);
         for (service, access) in &received.access {
             if received.is_unconfirmed(service) && store.access.get(service).is_none() {
-                tracing::warn!(
+                tracing::info!(
                     %service, gateway = %source.gateway,
-                    "refusing calls until a gateway can confirm the service's access policies: \
-                     restore the registry's quorum"
+                    "waiting for the service's access policies, because the gateway has had no \
+                     quorum since it started"
                 );
                 continue;
             }

@@ -82,7 +82,9 @@ impl ReceivedPolicies {
         // an empty report makes the gateway repeat what a lost one has called outdated
         let needs_repetition = store.outdated.is_empty()
             && self.access_revision.is_some()
-            && self.access.keys().any(|service| store.access.get(service).is_none());
+            && self.access.keys().any(|service| {
+                !self.is_unconfirmed(service) && store.access.get(service).is_none()
+            });
         (needs_repetition || newer != NewerRevisions::default()).then_some(newer)
     }
 
@@ -91,9 +93,10 @@ impl ReceivedPolicies {
         self.outdated.get(service) == Some(&OutdatedPolicies::UNCONFIRMED)
     }
 
-    /// The policies that the gateway has sent, although it calls them outdated.
+    /// The policies that the gateway has sent, although it knows them to be outdated.
     pub(crate) fn missed_changes(&self, gateway: NodeId) -> impl Iterator<Item = MissedChange> {
-        self.outdated.iter().filter_map(move |(service, changed)| {
+        let known = self.outdated.iter().filter(|(service, _)| !self.is_unconfirmed(service));
+        known.filter_map(move |(service, changed)| {
             let access = Arc::clone(self.access.get(service)?);
             Some(MissedChange { gateway, access, changed: *changed })
         })
@@ -112,7 +115,7 @@ impl MissedChange {
     /// Whether `store` uses these policies, and has not seen them at a later revision.
     pub(crate) fn is_used_by(&self, store: &ConfigStore) -> bool {
         store.access.get(&self.access.service).is_some_and(|held| {
-            held.revision_in(store.incarnations.current()).unwrap_or_default() < self.changed
+            held.revision_in(store.incarnations.current()) < Some(self.changed)
                 && enforces_the_same(&self.access, held.value())
         })
     }
