@@ -336,7 +336,7 @@ impl<K: Copy + Ord> Balancer<K> {
         random: f64,
     ) -> Option<Ejection> {
         let is_left_to_overflow = match fault {
-            EndpointFault::Hung => self.record_hang(key, began, now),
+            EndpointFault::Hung => self.record_timeout(key, began, now),
             EndpointFault::Broken => self.fails_elsewhere(self.endpoints.get(&key)?, now),
             EndpointFault::Refused | EndpointFault::Unresponsive => false,
         };

@@ -70,6 +70,7 @@ pub(crate) struct EndpointLoad {
     /// Such calls that have not ended yet.
     excused: u32,
     failed_at: Option<Instant>,
+    succeeded_at: Option<Instant>,
     timeouts: Option<Timeouts>,
 }
 
@@ -103,6 +104,7 @@ impl EndpointLoad {
             self.last_latency = elapsed.as_secs_f64();
             self.has_backlog = false;
             self.timeouts = None;
+            self.succeeded_at = Some(now);
             let is_slow = self.last_latency > self.report.baseline * SLOW_RATIO;
             self.slow_calls = if is_slow { self.slow_calls.saturating_add(1) } else { 0 };
         }
@@ -135,8 +137,10 @@ impl EndpointLoad {
 
     /// Blames the queue for a timeout after `seconds`, unless there is a fault or long silence.
     pub(crate) fn assume_queue(&mut self, seconds: f64, now: Instant) {
-        self.is_queue_too_long |=
-            !self.has_confirmed_fault() && self.age(now) < seconds * MAX_BACKLOG;
+        let is_alive = self.succeeded_at.is_some_and(|at| {
+            now.saturating_duration_since(at).as_secs_f64() < seconds * MAX_BACKLOG
+        });
+        self.is_queue_too_long |= is_alive && !self.has_confirmed_fault();
     }
 
     /// Counts a timeout after `seconds` as load, if the queue explains it. As a failure, it would

@@ -55,7 +55,7 @@ pub(crate) struct RequestWait {
     /// Whether it may be cancelled in favour of another attempt (inbound only).
     pub(crate) is_hedged: bool,
     /// `None` without a body.
-    pub(super) request_body: Option<Arc<BodyProgress>>,
+    pub(crate) request_body: Option<Arc<BodyProgress>>,
     pub(crate) response_body: BodyProgress,
     /// The time spent waiting for the request body before the response head.
     pub(super) upload_time: Duration,

@@ -106,6 +106,11 @@ pub(super) async fn serve_request(
     let mut body = ReplayBody::new(access.watch_upload(body), &replay_interest);
     let interim = responder.interim_responses(&admission.request().head.headers);
     let mut measured = upstream.measure();
+    if let Some(measured) = &mut measured
+        && let Some(wait) = access.wait()
+    {
+        measured.watch_caller(wait);
+    }
     let mut sender = upstream.connect(&admission.request().head).await?;
     access.mark_connected();
     let mut response = loop {

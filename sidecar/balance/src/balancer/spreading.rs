@@ -7,6 +7,7 @@
 use super::eligibility::{Eligibility, prefer_connected};
 use super::{Balancer, EndpointCandidate};
 use crate::endpoint_load::EndpointLoad;
+use std::ops::Range;
 use std::time::Instant;
 
 /// An endpoint whose calls all time out sends no reports. After this many in a row, the caller
@@ -16,6 +17,8 @@ const SPREAD_TIMEOUTS: u32 = 10;
 /// A caller with a longer gap between calls than its timeout has no recent report, and an ejection
 /// would end before its next call. It spreads this many calls after one timeout.
 const RARE_CALLS: u32 = 20;
+/// A wait of this many usual response times is no long poll.
+const TIGHT_TIMEOUT: Range<f64> = 1.25..10.0;
 
 /// A caller's state for spreading.
 #[derive(Debug)]
@@ -84,8 +87,20 @@ impl<K: Copy + Ord> Balancer<K> {
         (!equal.is_empty()).then_some(equal)
     }
 
-    /// Records a timeout without ejecting the endpoint. Returns whether its queue explains it.
+    /// Records a timeout that may be a cancelled long poll, without ejecting the endpoint. Returns
+    /// whether its queue explains it.
     pub fn timed_out(&mut self, key: K, began: Instant, now: Instant) -> bool {
+        let Some(endpoint) = self.endpoints.get_mut(&key) else { return false };
+        let waited = now.saturating_duration_since(began).as_secs_f64();
+        if TIGHT_TIMEOUT.contains(&(waited / endpoint.load.report.baseline)) {
+            return self.record_timeout(key, began, now);
+        }
+        endpoint.load.record_timeout(waited, now);
+        endpoint.load.is_queue_too_long
+    }
+
+    /// The same for a call that was no long poll.
+    pub(super) fn record_timeout(&mut self, key: K, began: Instant, now: Instant) -> bool {
         let is_spreading = self.spreading.is_active(now)
             || self.endpoints.values().any(|one| one.load.spread(now) > 0.0);
         let Some(endpoint) = self.endpoints.get_mut(&key) else { return false };
@@ -99,16 +114,10 @@ impl<K: Copy + Ord> Balancer<K> {
         if load.is_queue_too_long && in_a_row >= MIN_TIMEOUTS {
             self.spreading.until = Some(now + waited * SPREAD_TIMEOUTS);
         }
-        load.is_queue_too_long
-    }
-
-    /// Like [`timed_out`](Self::timed_out), for a call that was no long poll.
-    pub(super) fn record_hang(&mut self, key: K, began: Instant, now: Instant) -> bool {
-        let is_queued = self.timed_out(key, began, now);
-        if self.call_interval > now.saturating_duration_since(began).as_secs_f64() {
+        if self.call_interval > waited.as_secs_f64() {
             self.spreading.remaining_calls = RARE_CALLS;
         }
-        is_queued
+        load.is_queue_too_long
     }
 }
 

@@ -194,3 +194,31 @@ fn shared_resets_eject_only_on_request_or_if_overflow_cannot_help() {
         assert_eq!(is_ejected, expected, "{always_ejects}, {policy_digest:?}");
     }
 }
+
+/// A balancer whose near endpoint has asked it to spread all calls.
+fn spreading(now: Instant) -> Balancer<u8> {
+    let mut balancer = Balancer::new(BalancerSettings::default(), 1.0);
+    let mut report = [0; LoadReport::LENGTH];
+    report[8..12].copy_from_slice(&10_000_u32.to_be_bytes());
+    report[20] = 0xf8;
+    let report = Some(LoadReport::decode(&report));
+    let Some(choice) = balancer.choose(&[NEAR, FAR], now, [0.5; 4]) else {
+        unreachable!("the near endpoint is available")
+    };
+    let outcome = balancer.end_wait(&choice, CallOutcome::Succeeded, ms(10), report, now);
+    balancer.ended(&choice, outcome, now);
+    balancer
+}
+
+#[test]
+fn spreading_explains_neither_a_long_poll_nor_an_endpoint_that_never_answered() {
+    let now = Instant::now();
+    assert!(spreading(now).timed_out(NEAR.key, now, now + ms(50)));
+    assert!(!spreading(now).timed_out(NEAR.key, now, now + ms(30_000)));
+
+    let mut balancer = spreading(now);
+    let choice = balancer.choose(&[EndpointCandidate { tried: true, ..NEAR }, FAR], now, [0.5; 4]);
+    let later = now + ms(2000);
+    balancer.end_wait(&choice.unwrap(), CallOutcome::Abandoned, ms(2000), None, later);
+    assert!(balancer.failed(FAR.key, EndpointFault::Hung, now, later, 0.5).is_some());
+}
