@@ -154,6 +154,13 @@ impl SidecarSession<'_> {
         if protocol < ACCESS_POLICIES {
             return Ok(());
         }
+        // An earlier release cannot be told that policies are unconfirmed. It keeps its own.
+        if protocol < INCARNATIONS
+            && self.state.replica.is_unconfirmed()
+            && serves.iter().all(|service| min_enforcing_version(&catalog, service) == 0)
+        {
+            return Ok(());
+        }
         self.sent.access.services.retain(|service, _| serves.contains(service));
         for service in &serves {
             let access =
