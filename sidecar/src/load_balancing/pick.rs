@@ -165,6 +165,9 @@ impl EndpointPick {
                 self.record_failure(EndpointFault::Broken);
             }
             Some(failure) if failure.is_response_timeout() => {
+                if self.balancer.blame_operation(&self.choice) {
+                    return self.record_possible_long_poll();
+                }
                 self.record_wait();
                 self.record_failure(EndpointFault::Hung);
             }

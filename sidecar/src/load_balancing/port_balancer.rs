@@ -207,6 +207,13 @@ impl PortBalancer {
         self.balancer.lock().timed_out(target, began, Instant::now())
     }
 
+    /// See [`Balancer::blame_operation`].
+    pub(super) fn blame_operation(&self, choice: &BalancerChoice<PeerTarget>) -> bool {
+        let mut balancer = self.balancer.lock();
+        balancer.set_settings(self.ejection_settings());
+        balancer.blame_operation(choice, Instant::now())
+    }
+
     /// Whether `spill-in-flight` is set.
     pub(crate) fn has_in_flight_limit(&self) -> bool {
         self.settings.spill_in_flight.is_some()

@@ -62,6 +62,17 @@ impl<K: Copy + Ord> Balancer<K> {
         Some(others)
     }
 
+    /// Records a timeout against its operation alone, if that keeps failing while others work, as a
+    /// long poll does that is always cancelled. Returns whether it did.
+    pub fn blame_operation(&mut self, choice: &BalancerChoice<K>, now: Instant) -> bool {
+        let Some(operation) = choice.operation else { return false };
+        let is_blamed = !self.settings.always_ejects && self.operations.keeps_failing(operation);
+        if is_blamed {
+            self.operations.record_failure(operation, choice.key, now);
+        }
+        is_blamed
+    }
+
     /// Records the `outcome` of a call for its operation.
     pub(super) fn record_operation(
         &mut self,

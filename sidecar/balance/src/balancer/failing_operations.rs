@@ -8,6 +8,8 @@ use std::time::{Duration, Instant};
 const MAX_ENTRIES: usize = 64;
 /// Calls move after this many failures in a row.
 const MIN_FAILURES: u32 = 4;
+/// After this many, timeouts no longer count against the endpoint.
+const MIN_FAILURES_TO_BLAME: u32 = 2;
 /// The number of calls that move before the next try. It doubles with each further failure.
 const FIRST_MOVED: u32 = 4;
 const MAX_DOUBLINGS: u32 = 6;
@@ -100,6 +102,12 @@ impl<K: Copy + Eq> FailingOperations<K> {
         let entry = self.position(operation, endpoint).map(|at| &self.0[at]);
         entry
             .is_some_and(|entry| entry.failures_in_a_row > 0 && now < entry.failed_at + RETRY_AFTER)
+    }
+
+    /// Whether `operation` keeps failing at any endpoint that serves others.
+    pub(super) fn keeps_failing(&self, operation: OperationKey) -> bool {
+        let mut streaks = self.0.iter().filter(|entry| entry.operation == operation);
+        streaks.any(|entry| entry.serves_others && entry.failures_in_a_row >= MIN_FAILURES_TO_BLAME)
     }
 
     fn position(&self, operation: OperationKey, endpoint: K) -> Option<usize> {

@@ -222,3 +222,24 @@ fn spreading_explains_neither_a_long_poll_nor_an_endpoint_that_never_answered() 
     balancer.end_wait(&choice.unwrap(), CallOutcome::Abandoned, ms(2000), None, later);
     assert!(balancer.failed(FAR.key, EndpointFault::Hung, now, later, 0.5).is_some());
 }
+
+#[test]
+fn timeouts_are_blamed_on_an_operation_only_if_others_work() {
+    for (other, expected) in [(CallOutcome::Succeeded, true), (CallOutcome::Failed, false)] {
+        let mut balancer = Balancer::new(BalancerSettings::default(), 1.0);
+        let now = Instant::now();
+        let mut call = |path, outcome| {
+            let operation = Some(OperationKey::of_request("GET", path));
+            let call = CallAttributes { evacuations: 0, operation };
+            let choice = balancer.choose_for(call, &[NEAR, FAR], now, [0.0; 4]).unwrap();
+            let is_blamed = balancer.blame_operation(&choice, now);
+            balancer.ended(&choice, outcome, now);
+            is_blamed
+        };
+        for _ in 0..2 {
+            assert!(!call("/poll", CallOutcome::Failed));
+            call("/other", other);
+        }
+        assert_eq!(call("/poll", CallOutcome::Failed), expected);
+    }
+}
