@@ -3,6 +3,7 @@
 use super::Releases;
 use super::fixture::{Backend, apply, cli};
 use crate::defaults::{restart_with, wait_defaults};
+use causeway_test_mesh::{SOON, Service, get, wait_until};
 
 #[test]
 fn new_defaults_wait_for_old_gateways_and_allow_a_rollback() {
@@ -43,4 +44,37 @@ fn new_defaults_wait_for_old_gateways_and_allow_a_rollback() {
     restored.set_binary(&old.binary);
     restart_with(restored, None);
     assert!(cli(&old.mesh, "iad", "get accesspolicies").contains("pay.shop"));
+}
+
+#[test]
+fn an_old_sidecar_opens_no_further_service_through_a_gateway_that_returns_alone() {
+    let Some(Releases { old, new }) = Releases::find("unconfirmed") else { return };
+    let mut iad = new.mesh.cluster("iad").gateways(3).flag("--defaults", "0.3").start();
+    new.mesh.wait_voters("iad", 3);
+    let app = Service::http("shop");
+    let token = cli(
+        &new.mesh,
+        "iad",
+        "token create --account shop --service cart.shop:80/http --service pay.shop:80/http",
+    );
+    let serve =
+        |service| old.mesh.sidecar(&iad, "shop").token(token.trim()).serve(service, app.addr());
+    let mut first = serve("cart.shop:80/http").start();
+    let second = serve("pay.shop:80/http");
+    let web = new.mesh.sidecar(&iad, "web").listen("pay.shop:80").start();
+    first.process.terminate(SOON);
+
+    for gateway in &mut iad.gateways {
+        gateway.process.kill();
+    }
+    iad.gateways[0].restart();
+    iad.gateways[0].wait_ready();
+    let second = second.spawn();
+    let is_served = || get(web.addr("pay.shop:80"), "/").is_ok_and(|answer| answer.status == 200);
+    wait_until(2 * SOON, "a call reaches the sidecar", || {
+        assert!(!is_served());
+        second.process.log().contains("sa/web")
+    });
+    iad.gateways[1].restart();
+    wait_until(2 * SOON, "the service opens with the quorum", is_served);
 }
