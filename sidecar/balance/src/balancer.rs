@@ -17,7 +17,7 @@ use crate::spillover::{Spillover, TierLoad};
 use crate::{BalancerSettings, CallOutcome, LoadReport, LocalityTier, WaitingCall};
 use eligibility::{EjectionStatus, Eligibility, prefer_connected};
 use failing_operations::FailingOperations;
-use spreading::Spreading;
+use spreading::SpreadState;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -110,7 +110,7 @@ pub struct Balancer<K> {
     call_interval: f64,
     /// The share of recent calls that overflowed to a farther tier.
     overflowed: f64,
-    spreading: Spreading,
+    spreading: SpreadState,
     operations: FailingOperations<K>,
 }
 
@@ -127,7 +127,7 @@ impl<K: Copy + Ord> Balancer<K> {
             chosen_at: None,
             call_interval: 0.0,
             overflowed: 0.0,
-            spreading: Spreading::new(jitter),
+            spreading: SpreadState::new(jitter),
             operations: FailingOperations::new(),
         }
     }

@@ -36,7 +36,7 @@ const PERSISTENT_INTERVAL: f64 = 2.0;
 
 /// The timeouts since the latest success.
 #[derive(Clone, Copy, Debug)]
-struct Timeouts {
+struct ConsecutiveTimeouts {
     count: u32,
     /// When the last one happened, and after how many seconds.
     at: Instant,
@@ -71,7 +71,7 @@ pub(crate) struct EndpointLoad {
     excused: u32,
     failed_at: Option<Instant>,
     succeeded_at: Option<Instant>,
-    timeouts: Option<Timeouts>,
+    timeouts: Option<ConsecutiveTimeouts>,
 }
 
 impl EndpointLoad {
@@ -148,7 +148,7 @@ impl EndpointLoad {
     /// Returns the number of timeouts in a row.
     pub(crate) fn record_timeout(&mut self, seconds: f64, now: Instant) -> u32 {
         let count = self.timeouts.map_or(1, |earlier| earlier.count.saturating_add(1));
-        self.timeouts = Some(Timeouts { count, at: now, seconds });
+        self.timeouts = Some(ConsecutiveTimeouts { count, at: now, seconds });
         if self.is_queue_too_long && self.sends_reports && self.age(now) < seconds * MAX_BACKLOG {
             self.has_backlog = true;
             self.excused += 1;
@@ -164,7 +164,7 @@ impl EndpointLoad {
         if !self.has_backlog {
             return 0.0;
         }
-        let Some(Timeouts { at, seconds, .. }) = self.timeouts else { return 0.0 };
+        let Some(ConsecutiveTimeouts { at, seconds, .. }) = self.timeouts else { return 0.0 };
         let age = now.saturating_duration_since(at).as_secs_f64();
         seconds * (-age / memory.max(seconds)).exp()
     }
@@ -234,7 +234,7 @@ impl EndpointLoad {
     /// The calls that it probably still works on, including those that have timed out.
     pub(crate) fn queue_length(&self, now: Instant) -> f64 {
         let remaining = |age: f64, duration: f64| (-age / duration.max(0.001)).exp();
-        let abandoned = self.timeouts.map_or(0.0, |Timeouts { count, at, seconds }| {
+        let abandoned = self.timeouts.map_or(0.0, |ConsecutiveTimeouts { count, at, seconds }| {
             f64::from(count) * remaining(now.saturating_duration_since(at).as_secs_f64(), seconds)
         });
         self.waiting(remaining(self.age(now), self.report.latency)) + abandoned

@@ -1,7 +1,7 @@
 //! Derives an endpoint's load from the calls that it gets.
 
 mod abandoned;
-mod failed_callers;
+mod affected_callers;
 mod overload;
 mod queue;
 mod quota;
@@ -13,7 +13,7 @@ use crate::failure_rate::FailureRate;
 use crate::load_report::LoadReport;
 use crate::pace::pace;
 use abandoned::{AbandonCause, AbandonClassifier};
-use failed_callers::FailedCallers;
+use affected_callers::AffectedCallers;
 use overload::{NEUTRAL_SCORE, OverloadDetector};
 use queue::QueueDetector;
 use quota::QuotaDetector;
@@ -83,7 +83,7 @@ pub struct LoadEstimator {
     /// The spread comes from throttled calls, and a quota may yet explain them.
     may_be_quota: bool,
     failures: FailureRate,
-    failed_callers: FailedCallers,
+    affected_callers: AffectedCallers,
     local_callers_until: Option<Instant>,
 }
 
@@ -177,7 +177,7 @@ impl LoadEstimator {
     fn record_failure(&mut self, caller: u64, now: Instant) {
         self.failures.covers_all_callers = !self.is_partial;
         self.failures.record(true, now);
-        self.failed_callers.record(caller);
+        self.affected_callers.record(caller);
     }
 
     fn record_loss(&mut self, mut score: f64, weight: f64) {
@@ -192,7 +192,7 @@ impl LoadEstimator {
         if outcome == CallOutcome::Throttled && self.quota.explains(caller, now) {
             return;
         }
-        self.failed_callers.record(caller);
+        self.affected_callers.record(caller);
         self.failures.failures = (self.failures.failures + 1.0).min(self.failures.calls);
     }
 
@@ -227,7 +227,7 @@ impl LoadEstimator {
             is_explained: false,
             may_fail_caller: self.failures.failures > MIN_FAILURES
                 && self.overload.spread() == 0.0
-                && self.failed_callers.may_include(caller),
+                && self.affected_callers.may_include(caller),
             has_local_callers: self.local_callers_until > Some(now),
             spread: self.overload.spread(),
         }

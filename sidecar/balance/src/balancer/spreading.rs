@@ -22,7 +22,7 @@ const TIGHT_TIMEOUT: Range<f64> = 1.25..10.0;
 
 /// A caller's state for spreading.
 #[derive(Debug)]
-pub(super) struct Spreading {
+pub(super) struct SpreadState {
     /// The index of the candidate at which round robin continues, modulo their number.
     turn: usize,
     /// The caller spreads all calls until this time, and at least this many more.
@@ -30,7 +30,7 @@ pub(super) struct Spreading {
     remaining_calls: u32,
 }
 
-impl Spreading {
+impl SpreadState {
     /// Callers with different `jitter` start at different endpoints.
     pub(super) fn new(jitter: f64) -> Self {
         Self {

@@ -18,6 +18,7 @@ const MEMORY: Duration = Duration::from_secs(600);
 pub(super) enum AbandonCause {
     /// The caller has lost interest, or the cause is unknown.
     Cancelled,
+    /// It has timed out in a queue.
     Queue,
     /// The same, and no call has succeeded since the last such timeout.
     Backlog,

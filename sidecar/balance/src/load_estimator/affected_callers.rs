@@ -2,9 +2,9 @@
 
 /// The caller identities of the latest failures, newest first.
 #[derive(Debug, Default)]
-pub(super) struct FailedCallers([Option<u64>; 4]);
+pub(super) struct AffectedCallers([Option<u64>; 4]);
 
-impl FailedCallers {
+impl AffectedCallers {
     pub(super) fn record(&mut self, caller: u64) {
         self.0.rotate_right(1);
         self.0[0] = Some(caller);
