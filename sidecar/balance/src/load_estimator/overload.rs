@@ -14,6 +14,8 @@ const RECENT_WEIGHT: f64 = 0.25;
 const MIN_GAP: f64 = 1e-6;
 /// Keeps jitter among evenly spaced calls from counting as load.
 const MIN_VARIANCE: f64 = 0.02;
+/// The first calls say little about the variance. This is added, divided by their number squared.
+const PRIOR_VARIANCE: f64 = 16.0;
 const MAX_SCORE: f64 = 2.5;
 /// A loss at this score is evidence neither for overload nor for a fault.
 pub(super) const NEUTRAL_SCORE: f64 = 0.5;
@@ -77,7 +79,8 @@ impl OverloadDetector {
             self.mean = load;
         }
         let deviation = load - self.mean;
-        let score = deviation / (self.variance + MIN_VARIANCE).sqrt();
+        let unknown = (PRIOR_VARIANCE / self.calls.powi(2)).max(MIN_VARIANCE);
+        let score = deviation / (self.variance + unknown).sqrt();
         self.mean += deviation * weight;
         self.variance += (deviation * deviation - self.variance) * weight;
         score.clamp(-MAX_SCORE, MAX_SCORE)
@@ -124,6 +127,16 @@ impl OverloadDetector {
 mod tests {
     use super::*;
     use std::time::Duration;
+
+    #[test]
+    fn one_loss_among_the_first_calls_spreads_nothing() {
+        let mut detector = OverloadDetector::default();
+        let start = Instant::now();
+        let arrivals = [0, 400, 500, 520].map(|millis| start + Duration::from_millis(millis));
+        let [.., score] = arrivals.map(|now| detector.record_arrival(0, now));
+        detector.record_loss(score, 1.0, 0.01);
+        assert!(detector.spread() <= 0.0, "{detector:?}");
+    }
 
     #[test]
     fn only_losses_that_depend_on_bursts_spread_calls_and_not_for_long() {
