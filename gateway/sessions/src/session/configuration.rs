@@ -155,10 +155,7 @@ impl SidecarSession<'_> {
             return Ok(());
         }
         // An earlier release cannot be told that policies are unconfirmed. It keeps its own.
-        if protocol < INCARNATIONS
-            && self.state.replica.is_unconfirmed()
-            && serves.iter().all(|service| min_enforcing_version(&catalog, service) == 0)
-        {
+        if protocol < INCARNATIONS && self.state.replica.is_unconfirmed() {
             return Ok(());
         }
         self.sent.access.services.retain(|service, _| serves.contains(service));

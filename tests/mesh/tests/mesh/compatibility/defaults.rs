@@ -1,9 +1,10 @@
 //! New defaults wait for gateways of the previous release, and do not prevent a rollback.
 
 use super::Releases;
-use super::fixture::{Backend, apply, cli};
+use super::fixture::{Backend, apply, cli, document};
 use crate::defaults::{restart_with, wait_defaults};
 use causeway_test_mesh::{SOON, Service, get, wait_until};
+use serde_json::json;
 
 #[test]
 fn new_defaults_wait_for_old_gateways_and_allow_a_rollback() {
@@ -63,6 +64,9 @@ fn an_old_sidecar_opens_no_further_service_through_a_gateway_that_returns_alone(
     let second = serve("pay.shop:80/http");
     let web = new.mesh.sidecar(&iad, "web").listen("pay.shop:80").start();
     first.process.terminate(SOON);
+    // The gateway cannot know whether this policy is still current when it returns.
+    let spec = json!({ "service": "pay.shop", "rules": [{ "action": "allow" }] });
+    apply(&new.mesh, "iad", &[document("AccessPolicy", "pay.shop", &spec)]);
 
     for gateway in &mut iad.gateways {
         gateway.process.kill();
