@@ -141,11 +141,7 @@ async fn latest_catalog(
     match replica.registry.current().await {
         Ok(catalog) => Ok((catalog, None)),
         Err(error) if is_leaderless(&error) && replica.is_unconfirmed() => {
-            let message = format!(
-                "this gateway has had no quorum since it started, so its policies may be outdated: \
-                 start the other voters, or see `causeway gateways recover --help` ({error})"
-            );
-            Err(RequestError::new(ReasonCode::NoQuorum, message))
+            Err(unconfirmed_error(&error))
         }
         Err(error) if is_leaderless(&error) && replica.catalog().cluster().is_some() => {
             tracing::warn!(
@@ -157,6 +153,22 @@ async fn latest_catalog(
         }
         Err(error) => Err(error.into()),
     }
+}
+
+/// Fails while a starting sidecar must wait. Its saved policies may be as old as this gateway's.
+pub(crate) async fn check_confirmed(replica: &ClusterReplica) -> Result<(), RequestError> {
+    if replica.is_unconfirmed() {
+        replica.registry.current().await.map_err(|error| unconfirmed_error(&error))?;
+    }
+    Ok(())
+}
+
+fn unconfirmed_error(cause: &ProposeError) -> RequestError {
+    let message = format!(
+        "this gateway has had no quorum since it started, so its policies may be outdated: \
+         start the other voters, or see `causeway gateways recover --help` ({cause})"
+    );
+    RequestError::new(ReasonCode::NoQuorum, message)
 }
 
 /// Whether the leader was unavailable, as opposed to refusing.

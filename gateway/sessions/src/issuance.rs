@@ -1,7 +1,9 @@
 //! Requests before a session starts: joining, SVID renewal, and attaching to get a workload id and
 //! keys.
 
-use crate::attestation::{AttestationMethod, CloudAttestation, KubernetesAttestation};
+use crate::attestation::{
+    AttestationMethod, CloudAttestation, KubernetesAttestation, check_confirmed,
+};
 use crate::join_token::check_csr;
 use crate::rate_limits::SidecarRateLimits;
 use crate::registration::check_service_count;
@@ -133,9 +135,11 @@ pub(crate) async fn attach(
                 out.reply(request.request, issued).await?;
             }
             ToGateway::Attach(attach) => {
-                let workload = replica
-                    .mint_workload(identity)
-                    .ok_or_else(|| RequestError::not_ready(replica.node.id()));
+                let workload = check_confirmed(replica).await.and_then(|()| {
+                    replica
+                        .mint_workload(identity)
+                        .ok_or_else(|| RequestError::not_ready(replica.node.id()))
+                });
                 let attached =
                     workload.and_then(|id| attach_response(replica, addresses, id, &attach));
                 return out.reply(attach.request, attached).await;

@@ -121,12 +121,17 @@ fn new_pods_wait_for_a_quorum_only_if_the_gateway_has_restarted_without_one() {
     iad.gateways[0].restart();
     iad.gateways[0].wait_ready();
 
-    std::fs::remove_dir_all(&pay.state_dir).unwrap();
-    pay.restart();
-    wait_until(2 * SOON, "the new pod is told why it must wait", || {
-        assert_ne!(status(), Some(200));
-        pay.process.log().contains("no quorum since it started")
-    });
+    for has_saved_policies in [true, false] {
+        if !has_saved_policies {
+            pay.process.kill();
+            std::fs::remove_dir_all(&pay.state_dir).unwrap();
+        }
+        pay.restart();
+        wait_until(2 * SOON, "the pod is told why it must wait", || {
+            assert_ne!(status(), Some(200));
+            pay.process.log().contains("no quorum since it started")
+        });
+    }
     let is_denied = || {
         let status = status();
         assert_ne!(status, Some(200));

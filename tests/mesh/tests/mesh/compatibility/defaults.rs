@@ -75,9 +75,9 @@ fn an_old_sidecar_opens_no_further_service_through_a_gateway_that_returns_alone(
     iad.gateways[0].wait_ready();
     let second = second.spawn();
     let is_served = || get(web.addr("pay.shop:80"), "/").is_ok_and(|answer| answer.status == 200);
-    wait_until(2 * SOON, "a call reaches the sidecar", || {
+    wait_until(2 * SOON, "the sidecar is told why it must wait", || {
         assert!(!is_served());
-        second.process.log().contains("sa/web")
+        second.process.log().contains("no quorum since it started")
     });
     iad.gateways[1].restart();
     wait_until(2 * SOON, "the service opens with the quorum", is_served);
