@@ -62,6 +62,11 @@ impl Forwarder {
         self.shared.tables.load().tunneled.iter().map(|(&workload, _)| workload).collect()
     }
 
+    /// The UDP address from which `workload` is admitted.
+    pub fn udp_source(&self, workload: WorkloadId) -> Option<SocketAddr> {
+        self.shared.tables.load().workloads.get(&workload).map(|source| source.addr)
+    }
+
     /// When `workload` was last seen probing, if it is admitted.
     pub fn last_seen(&self, workload: WorkloadId) -> Option<Instant> {
         let now = Instant::now();

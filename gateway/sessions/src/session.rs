@@ -130,7 +130,7 @@ impl<'h> SidecarSession<'h> {
             serves: BTreeSet::new(),
             registered: false,
             locality: state.replica.cluster().locality,
-            local_instances: WatchedInstances::with_uptime(Instant::now(), state.replica.uptime()),
+            local_instances: WatchedInstances::default(),
             root: None,
             renewal_requested_for: None,
             renewal_deadline: RenewalDeadline::new(connection),
@@ -263,9 +263,8 @@ impl<'h> SidecarSession<'h> {
                 let local_instances = local_instances.iter().map(|(_, instance)| *instance);
                 self.feed.follow(ChangeTopic::LocalInstance, local_instances.clone());
                 self.feed.follow(ChangeTopic::RemoteInstance, &remote_instances);
-                self.local_instances.set(Instant::now(), local_instances, |instance| {
-                    self.state.workloads.is_alive(instance)
-                });
+                self.local_instances
+                    .set(local_instances, |instance| self.state.workloads.is_dead(instance));
                 self.remote_instances = remote_instances.into_iter().collect();
                 self.update_demand();
                 self.send_gone_instances().await

@@ -1,104 +1,68 @@
-//! Tracks the local instances that a sidecar or linked cluster is connected to, and decides when
-//! one is gone. No I/O.
+//! Tracks the local instances that a sidecar or linked cluster is connected to, and which of them
+//! it must be told are dead. No I/O.
 
 use causeway_model::WorkloadId;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-/// After startup, unknown instances do not count as gone for this long. By then sidecars have
-/// reattached, at the latest after their old connections time out.
-const STARTUP_GRACE: Duration = Duration::from_secs(30);
-/// How long an instance may be unknown before it counts as gone. Its presence may still be in
-/// flight.
-const UNKNOWN_GRACE: Duration = Duration::from_secs(2);
+/// An instance without a lease counts as dead after this long. A direct path may keep working, but
+/// a server would miss changes to its policies. Each session counts by itself, so that an outage of
+/// the gateways does not count.
+const MAX_ABSENCE: Duration = Duration::from_secs(180);
+const CHECK_INTERVAL: Duration = Duration::from_secs(15);
 
 /// The instances that one session watches, and pending notifications.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct WatchedInstances {
-    /// End of the startup grace period.
-    grace_until: Instant,
     instances: BTreeSet<WorkloadId>,
-    /// Instances not known to be alive and when they count as gone, soonest first.
-    deadlines: VecDeque<(Instant, WorkloadId)>,
-    suspects: BTreeSet<WorkloadId>,
     gone: BTreeSet<WorkloadId>,
+    absent_since: BTreeMap<WorkloadId, Instant>,
+    next_check: Option<Instant>,
 }
 
 impl WatchedInstances {
-    /// Creates an empty watch for a process with this `uptime`.
-    pub fn with_uptime(now: Instant, uptime: Duration) -> Self {
-        Self::new(now + STARTUP_GRACE.saturating_sub(uptime))
-    }
-
-    /// Creates an empty watch. Unknown instances do not count as gone before `grace_until`.
-    pub(crate) fn new(grace_until: Instant) -> Self {
-        Self {
-            grace_until,
-            instances: BTreeSet::new(),
-            deadlines: VecDeque::new(),
-            suspects: BTreeSet::new(),
-            gone: BTreeSet::new(),
-        }
-    }
-
     /// Replaces the set of watched instances.
     pub fn set(
         &mut self,
-        now: Instant,
         instances: impl IntoIterator<Item = WorkloadId>,
-        alive: impl Fn(WorkloadId) -> bool,
+        is_dead: impl Fn(WorkloadId) -> bool,
     ) {
         self.instances = instances.into_iter().collect();
-        let instances = &self.instances;
-        self.deadlines.retain(|(_, instance)| instances.contains(instance));
-        self.suspects.retain(|instance| instances.contains(instance));
-        self.gone.retain(|instance| instances.contains(instance));
-        self.check(now, alive);
+        self.gone.clear();
+        self.check(is_dead);
     }
 
     /// Rechecks every instance, in case a change was missed.
-    pub fn check(&mut self, now: Instant, alive: impl Fn(WorkloadId) -> bool) {
-        let due = self.grace_until.max(now + UNKNOWN_GRACE);
-        for &instance in &self.instances {
-            if !alive(instance) && !self.gone.contains(&instance) && self.suspects.insert(instance)
-            {
-                self.deadlines.push_back((due, instance));
-            }
-        }
+    pub fn check(&mut self, is_dead: impl Fn(WorkloadId) -> bool) {
+        self.gone.extend(self.instances.extract_if(.., |instance| is_dead(*instance)));
     }
 
-    /// Marks an instance as definitely gone.
+    /// Records that an instance is dead, and stops watching it.
     pub fn handle_gone(&mut self, instance: WorkloadId) {
-        if self.instances.contains(&instance) {
-            self.gone.insert(instance);
-        }
+        self.gone.extend(self.instances.take(&instance));
     }
 
-    /// Handles the deadline from [`Self::poll_timeout`].
-    pub fn handle_timeout(&mut self, now: Instant, alive: impl Fn(WorkloadId) -> bool) {
-        while let Some((_, instance)) = self.deadlines.pop_front_if(|(due, _)| *due <= now) {
-            self.suspects.remove(&instance);
-            if !alive(instance) {
-                self.handle_gone(instance);
-            }
+    /// Looks for long absences if that is due. Call it after [`Self::set`] too.
+    pub fn handle_timeout(&mut self, now: Instant, has_lease: impl Fn(WorkloadId) -> bool) {
+        if self.next_check > Some(now) {
+            return;
         }
+        let earlier = std::mem::take(&mut self.absent_since);
+        let since = |instance| earlier.get(&instance).copied().unwrap_or(now);
+        self.check(|instance| since(instance) + MAX_ABSENCE <= now && !has_lease(instance));
+        let absent = self.instances.iter().copied().filter(|instance| !has_lease(*instance));
+        self.absent_since = absent.map(|instance| (instance, since(instance))).collect();
+        self.next_check = (!self.instances.is_empty()).then(|| now + CHECK_INTERVAL);
     }
 
-    /// When the next suspect instance counts as gone.
+    /// When to call [`Self::handle_timeout`].
     pub fn poll_timeout(&self) -> Option<Instant> {
-        self.deadlines.front().map(|(due, _)| *due)
+        self.next_check
     }
 
-    /// Takes the instances to report as gone and stops watching them.
+    /// Takes the instances to report as gone.
     pub fn take_gone(&mut self) -> Option<Vec<WorkloadId>> {
-        if self.gone.is_empty() {
-            return None;
-        }
-        let gone: Vec<WorkloadId> = std::mem::take(&mut self.gone).into_iter().collect();
-        for instance in &gone {
-            self.instances.remove(instance);
-        }
-        Some(gone)
+        (!self.gone.is_empty()).then(|| std::mem::take(&mut self.gone).into_iter().collect())
     }
 }
 
@@ -106,68 +70,30 @@ impl WatchedInstances {
 mod tests {
     use super::*;
 
-    fn ids(ids: &[u64]) -> Vec<WorkloadId> {
-        ids.iter().copied().map(WorkloadId).collect()
+    #[test]
+    fn only_three_minutes_without_a_lease_count_as_death() {
+        let [absent, returning] = [1, 2].map(WorkloadId);
+        let start = Instant::now();
+        let mut watched = WatchedInstances::default();
+        watched.set([absent, returning], |_| false);
+        for second in 0..=200 {
+            let has_lease = |id| id == returning && (90..110).contains(&second);
+            watched.handle_timeout(start + Duration::from_secs(second), has_lease);
+            assert_eq!(watched.take_gone(), (second == 180).then(|| vec![absent]));
+        }
     }
 
     #[test]
-    fn an_instance_still_unknown_after_the_grace_period_is_gone() {
-        let start = Instant::now();
-        let mut watched = WatchedInstances::new(start);
-        watched.set(start, ids(&[1, 2, 3]), |id| id.0 == 1);
+    fn each_watched_death_is_reported_once() {
+        let [early, announced, missed, unwatched] = [1, 2, 3, 4].map(WorkloadId);
+        let mut watched = WatchedInstances::default();
+        watched.set([early, announced, missed], |id| id == early);
+        watched.handle_gone(announced);
+        watched.handle_gone(unwatched);
+        assert_eq!(watched.take_gone(), Some(vec![early, announced]));
+        watched.check(|_| true);
+        assert_eq!(watched.take_gone(), Some(vec![missed]));
+        watched.handle_gone(announced);
         assert_eq!(watched.take_gone(), None);
-        assert_eq!(watched.poll_timeout(), Some(start + UNKNOWN_GRACE));
-        let later = start + UNKNOWN_GRACE / 2;
-        watched.set(later, ids(&[1, 2, 3, 4]), |id| id.0 == 1);
-        assert_eq!(
-            watched.poll_timeout(),
-            Some(start + UNKNOWN_GRACE),
-            "saying it again wins no time"
-        );
-        watched.handle_timeout(start + UNKNOWN_GRACE, |id| id.0 == 3);
-        assert_eq!(watched.take_gone(), Some(ids(&[2])));
-        assert_eq!(watched.poll_timeout(), Some(later + UNKNOWN_GRACE));
-        watched.handle_timeout(later + UNKNOWN_GRACE, |_| false);
-        assert_eq!(watched.take_gone(), Some(ids(&[4])));
-        assert_eq!(watched.poll_timeout(), None);
-    }
-
-    #[test]
-    fn a_gone_instance_is_reported_immediately_and_once() {
-        let start = Instant::now();
-        let mut watched = WatchedInstances::new(start);
-        watched.set(start, ids(&[1, 2]), |_| true);
-        watched.handle_gone(WorkloadId(2));
-        watched.handle_gone(WorkloadId(9));
-        assert_eq!(watched.take_gone(), Some(ids(&[2])));
-        watched.handle_gone(WorkloadId(2));
-        assert_eq!(watched.take_gone(), None);
-        watched.handle_gone(WorkloadId(1));
-        watched.set(start, ids(&[7]), |_| true);
-        assert_eq!(watched.take_gone(), None, "nobody asks for it any longer");
-    }
-
-    #[test]
-    fn no_instance_is_gone_during_the_startup_grace_period() {
-        let start = Instant::now();
-        let grace_until = start + 5 * UNKNOWN_GRACE;
-        let mut watched = WatchedInstances::new(grace_until);
-        watched.set(start, ids(&[1, 2]), |_| false);
-        assert_eq!(watched.poll_timeout(), Some(grace_until));
-        watched.handle_gone(WorkloadId(1));
-        assert_eq!(watched.take_gone(), Some(ids(&[1])), "what it saw die is gone all the same");
-        watched.handle_timeout(grace_until, |_| false);
-        assert_eq!(watched.take_gone(), Some(ids(&[2])));
-    }
-
-    #[test]
-    fn a_recheck_finds_missed_changes() {
-        let start = Instant::now();
-        let mut watched = WatchedInstances::new(start);
-        watched.set(start, ids(&[1, 2]), |_| true);
-        watched.check(start, |id| id.0 == 1);
-        watched.check(start, |id| id.0 == 1);
-        watched.handle_timeout(start + UNKNOWN_GRACE, |id| id.0 == 1);
-        assert_eq!(watched.take_gone(), Some(ids(&[2])));
     }
 }

@@ -19,6 +19,7 @@ pub mod assessments;
 mod assignments;
 mod background;
 mod connection_limits;
+mod deaths;
 mod demand;
 mod descriptions;
 pub mod evacuation;

@@ -84,7 +84,7 @@ impl<'h> IncomingHandler<'h> {
             | LinkMessage::Endpoints(_) => {}
             LinkMessage::WatchInstances(WatchPeerInstances { instances }) => {
                 check_limit("watched instances", instances.len(), MAX_INSTANCES)?;
-                outgoing.set_watched_instances(now, instances);
+                outgoing.set_watched_instances(instances);
             }
             LinkMessage::InstancesGone(PeerInstancesGone { instances }) => {
                 check_limit("gone instances", instances.len(), MAX_INSTANCES)?;

@@ -65,7 +65,7 @@ impl<'h> OutgoingQueue<'h> {
             watches: UpdateThrottle::new(Duration::ZERO, WATCHES_INTERVAL),
             watches_sent: None,
 
-            watched: WatchedInstances::with_uptime(now, state.replica.uptime()),
+            watched: WatchedInstances::default(),
             snapshot_needed: false,
             have: None,
             have_sent: false,
@@ -82,8 +82,7 @@ impl<'h> OutgoingQueue<'h> {
             throttle.schedule(now);
         }
 
-        let live = self.workloads.read();
-        self.watched.check(now, |instance| live.presence.is_alive(instance));
+        self.watched.check(|instance| self.workloads.is_dead(instance));
     }
 
     /// Schedules the updates that `change` may require.
@@ -113,9 +112,8 @@ impl<'h> OutgoingQueue<'h> {
     }
 
     /// Replaces the set of local instances that the peer watches.
-    pub(super) fn set_watched_instances(&mut self, now: Instant, instances: Vec<WorkloadId>) {
-        let live = self.workloads.read();
-        self.watched.set(now, instances, |instance| live.presence.is_alive(instance));
+    pub(super) fn set_watched_instances(&mut self, instances: Vec<WorkloadId>) {
+        self.watched.set(instances, |instance| self.workloads.is_dead(instance));
     }
 
     /// Queues a confirmation that this cluster applied the peer's trust bundle of `revision`.
@@ -140,16 +138,11 @@ impl<'h> OutgoingQueue<'h> {
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
         let throttles = [&self.facts, &self.uses, &self.watches];
         let due = throttles.into_iter().filter_map(UpdateThrottle::due);
-        let others = [self.watched.poll_timeout(), self.descriptions.poll_timeout()];
-        due.chain(others.into_iter().flatten()).min()
+        due.chain(self.descriptions.poll_timeout()).min()
     }
 
     /// The next message, the most urgent first.
     pub(super) fn next(&mut self, now: Instant) -> Option<LinkMessage> {
-        if self.watched.poll_timeout().is_some_and(|due| due <= now) {
-            let live = self.workloads.read();
-            self.watched.handle_timeout(now, |instance| live.presence.is_alive(instance));
-        }
         if let Some(instances) = self.watched.take_gone() {
             return Some(PeerInstancesGone { instances }.into());
         }

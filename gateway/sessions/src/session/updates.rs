@@ -6,7 +6,6 @@ use causeway_gateway_state::{CatalogPart, SessionUpdate, StateChange};
 use causeway_inventory::InventoryChange;
 use causeway_wire::control::{InstancesGone, TELEMETRY};
 use std::sync::Arc;
-use std::time::Instant;
 
 impl SidecarSession<'_> {
     pub(super) async fn handle_updates(&mut self) -> Result<(), SidecarSessionError> {
@@ -109,8 +108,7 @@ impl SidecarSession<'_> {
         self.send_catalog_changes().await?;
         self.send_assignment().await?;
         self.send_ingress().await?;
-        self.local_instances
-            .check(Instant::now(), |instance| self.state.workloads.is_alive(instance));
+        self.local_instances.check(|instance| self.state.workloads.is_dead(instance));
         self.update_demand();
         self.send_gone_instances().await
     }

@@ -34,6 +34,11 @@ pub fn spawn_tasks(state: &GatewayState, peers: &ClusterPeers) {
     let presence =
         run_presence(tables.clone(), state.platform.clone(), peers.clone(), tasks.token());
     tasks.spawn_critical("presence", presence);
+    let deaths = super::deaths::check_continuously(state.clone());
+    let stop = tasks.token();
+    tasks.spawn_critical("deaths", async move {
+        stop.run_until_cancelled(deaths).await;
+    });
     repeat(&tasks, "heard", PROBE_POLL_INTERVAL, move || workloads.record_probes());
     tasks.spawn_critical("catalog", follow_catalog(state.clone()));
     tasks.spawn_critical("session updates", wake_sessions(state.clone()));

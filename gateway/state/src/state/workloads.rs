@@ -1,12 +1,13 @@
 //! The live workloads of this cluster, and the sidecars that are attached to this gateway.
 
 use super::connection_limits::check_workload;
+use super::deaths::DeathTracker;
 use super::demand::RemoteDemand;
 use super::exposed::ExposedServices;
 use super::lost_workloads::LostWorkloads;
 use super::sidecar_statuses::SidecarStatuses;
 use super::trust::TrustReports;
-use super::{ChangeFeed, ClusterReplica, ConnectionLimitError, StateChange};
+use super::{ChangeFeed, ClusterReplica, ConnectionLimitError};
 use crate::ClusterPeers;
 use crate::node::LocalNode;
 use causeway_forwarder::Forwarder;
@@ -74,6 +75,9 @@ pub struct LiveWorkloads {
     statuses: Arc<Mutex<SidecarStatuses>>,
     table: Mutex<WorkloadTable>,
     work: Notify,
+    /// Its holder locks nothing else.
+    pub(super) deaths: Mutex<DeathTracker>,
+    pub(super) presence_changed: Notify,
 }
 
 impl LiveWorkloads {
@@ -87,6 +91,8 @@ impl LiveWorkloads {
         Self {
             table: Mutex::new(WorkloadTable::new(&replica.node)),
             work: Notify::new(),
+            deaths: Mutex::default(),
+            presence_changed: Notify::new(),
             replica,
             forwarder,
             changes,
@@ -128,8 +134,14 @@ impl LiveWorkloads {
     /// Deregisters a workload that is shutting down.
     pub fn deregister(&self, workload: WorkloadId) {
         self.table.lock().deregister(Instant::now(), workload);
-        self.forwarder.remove_workload(workload);
+        self.forget(workload);
         self.wake();
+    }
+
+    /// Completes a deregistration, without the lock of the table.
+    fn forget(&self, workload: WorkloadId) {
+        self.deaths.lock().handle_deregister(workload);
+        self.forwarder.remove_workload(workload);
     }
 
     /// Counts a control connection of `workload` until the guard is dropped.
@@ -178,6 +190,11 @@ impl LiveWorkloads {
         self.table.lock().presence.is_alive(workload)
     }
 
+    /// Whether a workload of this cluster is known to have ended, and is not only silent.
+    pub fn is_dead(&self, workload: WorkloadId) -> bool {
+        self.deaths.lock().is_dead(workload)
+    }
+
     /// Records a sidecar's trust report.
     pub fn record_trust_report(&self, workload: WorkloadId, report: TrustReport) {
         self.table.lock().trust_reports.report(workload, report);
@@ -211,7 +228,7 @@ impl LiveWorkloads {
         let gone: Vec<WorkloadId> = rows.map(|row| row.workload).collect();
         gone.iter().for_each(|&workload| table.deregister(Instant::now(), workload));
         drop(table);
-        gone.iter().for_each(|&workload| self.forwarder.remove_workload(workload));
+        gone.iter().for_each(|&workload| self.forget(workload));
         self.wake();
     }
 
@@ -267,6 +284,16 @@ impl LiveWorkloads {
         }
     }
 
+    fn track_death(&self, now: Instant, presence: &PresenceTracker, event: &PresenceEvent) {
+        use PresenceEvent::{Changed, Gone, Up};
+        let (Up(workload) | Changed(workload) | Gone(workload)) = *event else { return };
+        match presence.get(workload) {
+            Some(present) => self.deaths.lock().handle_present(now, present.row),
+            None => self.deaths.lock().handle_absent(now, workload),
+        }
+        self.presence_changed.notify_one();
+    }
+
     /// Publishes presence events, to `apply` first. Returns the next presence deadline.
     fn publish_events(
         &self,
@@ -279,6 +306,7 @@ impl LiveWorkloads {
             apply(&table.presence, &events);
             let now = Instant::now();
             for event in &events {
+                self.track_death(now, &table.presence, event);
                 if let PresenceEvent::Gone(workload) = event
                     && table.lost.handle_gone(now, *workload)
                 {
@@ -290,12 +318,8 @@ impl LiveWorkloads {
             let last = events.len() < BATCH_SIZE;
             let mut services = Vec::new();
             for event in events {
-                match event {
-                    PresenceEvent::Up(_) | PresenceEvent::Changed(_) => {}
-                    PresenceEvent::Gone(workload) => {
-                        self.changes.notify(StateChange::WorkloadGone(workload))
-                    }
-                    PresenceEvent::ServiceChanged(service) => services.push(service),
+                if let PresenceEvent::ServiceChanged(service) = event {
+                    services.push(service);
                 }
             }
             if !services.is_empty() {
@@ -357,7 +381,7 @@ impl Drop for AttachmentGuard {
         self.workloads.demand.remove(self.workload);
         drop(table);
         if revoked {
-            self.workloads.forwarder.remove_workload(self.workload);
+            self.workloads.forget(self.workload);
         }
         self.workloads.wake();
         self.workloads.demand.publish();

@@ -1,0 +1,232 @@
+//! Tells a dead sidecar from a silent one. No I/O.
+//!
+//! A sidecar whose lease has ended gets no new calls, but may only be paused. Its peers close their
+//! connections when there is also a [`DeathProof`]. Each gateway decides by itself.
+
+mod observer;
+#[cfg(test)]
+mod tests;
+
+pub(super) use observer::check_continuously;
+
+use causeway_model::WorkloadId;
+use causeway_presence::WorkloadRow;
+use std::collections::{BTreeSet, HashMap};
+use std::hash::{BuildHasher, RandomState};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// How long a workload is remembered after its lease: the longest idle timeout of a connection.
+const RETENTION: Duration = Duration::from_secs(300);
+/// Hosts send about one ICMP error per second to each address.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// After a handover, two processes have one key. If their host has paused, both return within this
+/// time.
+const SUCCESSOR_DELAY: Duration = Duration::from_secs(5);
+/// A process that has a lease this long after an event was alive then.
+const LEASE_BOUND: Duration = Duration::from_secs(3);
+
+/// Why a workload without a lease is dead.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum DeathProof {
+    /// It has said so, or was revoked.
+    Deregistered,
+    /// Its host refuses datagrams that it has accepted before.
+    ClosedPort,
+    /// A later process has its address or its key.
+    Successor,
+    /// The platform has deleted its pod.
+    Deleted,
+}
+
+/// What was observed about a workload, after [`DeathTracker::take_due`].
+#[derive(Clone, Debug, Default)]
+pub(super) struct Observation {
+    /// Where its probes come from.
+    pub(super) source: Option<SocketAddr>,
+    pub(super) is_refused: bool,
+    /// The platform's instance that it belongs to, and whether that has been deleted.
+    pub(super) instance: Option<Arc<str>>,
+    pub(super) is_deleted: bool,
+}
+
+#[derive(Debug)]
+struct TrackedWorkload {
+    first_seen: Instant,
+    is_present: bool,
+    /// When that has last changed.
+    since: Instant,
+    is_deregistered: bool,
+    is_dead: bool,
+    /// From the time of its lease. NAT or a firewall may refuse datagrams for an open port.
+    observed: Observation,
+    /// Hashes of its identity and of its key, each with its own IP address.
+    identity: u64,
+    key: u64,
+    /// Its entries in [`DeathTracker::holders`]: its first key and its address.
+    held: [u64; 2],
+    check_at: Instant,
+}
+
+/// The workloads of this cluster that have a lease, or had one recently.
+#[derive(Debug, Default)]
+pub(super) struct DeathTracker {
+    workloads: HashMap<WorkloadId, TrackedWorkload>,
+    /// The latest workload with each hash of a key or an address.
+    holders: HashMap<u64, WorkloadId>,
+    /// Addresses that refuse datagrams for a live workload. They do not answer every check.
+    refusing_hosts: HashMap<IpAddr, WorkloadId>,
+    hasher: RandomState,
+    schedule: BTreeSet<(Instant, WorkloadId)>,
+}
+
+impl DeathTracker {
+    pub(super) fn is_dead(&self, workload: WorkloadId) -> bool {
+        self.workloads.get(&workload).is_some_and(|tracked| tracked.is_dead)
+    }
+
+    /// Records a new or changed row of a workload with a lease.
+    pub(super) fn handle_present(&mut self, now: Instant, row: &WorkloadRow) {
+        let ip = row.overlay.first().map(SocketAddr::ip);
+        let key = self.hasher.hash_one((row.svid_key, ip));
+        let tracked = self.workloads.entry(row.workload).or_insert_with(|| {
+            if row.svid_key != [0; 32] {
+                self.holders.insert(key, row.workload);
+            }
+            TrackedWorkload {
+                first_seen: now,
+                is_present: false,
+                since: now,
+                is_deregistered: false,
+                is_dead: false,
+                observed: Observation::default(),
+                identity: self.hasher.hash_one((&row.identity, ip)),
+                key,
+                held: [key; 2],
+                check_at: now,
+            }
+        });
+        tracked.key = key;
+        if !std::mem::replace(&mut tracked.is_present, true) {
+            tracked.since = now;
+            tracked.is_deregistered = false;
+            tracked.is_dead = false;
+        }
+        self.check_at(now, row.workload);
+    }
+
+    pub(super) fn handle_deregister(&mut self, workload: WorkloadId) {
+        if let Some(tracked) = self.workloads.get_mut(&workload) {
+            tracked.is_deregistered = true;
+        }
+    }
+
+    /// Records that `workload` has no lease at any gateway.
+    pub(super) fn handle_absent(&mut self, now: Instant, workload: WorkloadId) {
+        let Some(tracked) = self.workloads.get_mut(&workload) else { return };
+        tracked.is_present = false;
+        tracked.since = now;
+        self.check_at(now, workload);
+    }
+
+    pub(super) fn next_due(&self) -> Option<Instant> {
+        self.schedule.first().map(|(at, _)| *at)
+    }
+
+    /// A workload to observe now, and what was observed while it had a lease.
+    pub(super) fn take_due(&mut self, now: Instant) -> Option<(WorkloadId, Observation)> {
+        while self.next_due()? <= now {
+            let (_, workload) = self.schedule.pop_first()?;
+            let tracked = self.workloads.get(&workload)?;
+            if tracked.is_present || now < tracked.since + RETENTION {
+                return Some((workload, tracked.observed.clone()));
+            }
+            self.refusing_hosts.retain(|_, example| *example != workload);
+            for hash in self.workloads.remove(&workload)?.held {
+                if self.holders.get(&hash) == Some(&workload) {
+                    self.holders.remove(&hash);
+                }
+            }
+        }
+        None
+    }
+
+    /// Returns the proof if `observed` shows for the first time that `workload` is dead.
+    pub(super) fn handle_observation(
+        &mut self,
+        now: Instant,
+        workload: WorkloadId,
+        observed: Observation,
+    ) -> Option<DeathProof> {
+        let tracked = self.workloads.get(&workload)?;
+        if tracked.is_present {
+            self.record_baseline(now, workload, observed);
+            return None;
+        }
+        let proof = self.proof(now, tracked, &observed);
+        self.workloads.get_mut(&workload)?.is_dead = proof.is_some();
+        self.check_at(now + if proof.is_some() { RETENTION } else { CHECK_INTERVAL }, workload);
+        proof
+    }
+
+    fn record_baseline(&mut self, now: Instant, workload: WorkloadId, observed: Observation) {
+        let Some(tracked) = self.workloads.get_mut(&workload) else { return };
+        if tracked.observed.source.is_none() && observed.source.is_some() {
+            tracked.held[1] = self.hasher.hash_one((tracked.identity, observed.source));
+            self.holders.insert(tracked.held[1], workload);
+        }
+        // a later refusal may come from a process that has died within its lease
+        if tracked.observed.source == observed.source {
+            tracked.observed.instance = observed.instance;
+        } else {
+            tracked.observed = observed;
+        }
+        // its first probe, or its pod, may be late
+        let age = now.saturating_duration_since(tracked.since);
+        let is_complete = tracked.observed.source.is_some() && tracked.observed.instance.is_some();
+        let refusing = if tracked.observed.is_refused { tracked.observed.source } else { None };
+        if age > LEASE_BOUND {
+            self.refusing_hosts.extend(refusing.map(|source| (source.ip(), workload)));
+        }
+        if (!is_complete || refusing.is_some()) && age < SUCCESSOR_DELAY {
+            self.check_at(now + age * 4 + CHECK_INTERVAL / 10, workload);
+        }
+    }
+
+    fn proof(
+        &self,
+        now: Instant,
+        tracked: &TrackedWorkload,
+        observed: &Observation,
+    ) -> Option<DeathProof> {
+        let holder = |hash| self.workloads.get(self.holders.get(&hash)?);
+        let successor = |hash| holder(hash).filter(|other| other.is_present);
+        let was_open = observed.source == tracked.observed.source
+            && !tracked.observed.is_refused
+            && observed
+                .source
+                .is_some_and(|source| !self.refusing_hosts.contains_key(&source.ip()));
+        let is_address_taken =
+            tracked.observed.source.is_some() && successor(tracked.held[1]).is_some();
+        // two processes that have run side by side prove nothing about each other
+        let is_key_taken = successor(tracked.key)
+            .filter(|other| other.first_seen + LEASE_BOUND > tracked.since)
+            .is_some_and(|other| other.since.max(tracked.since) + SUCCESSOR_DELAY <= now);
+        if tracked.is_deregistered {
+            Some(DeathProof::Deregistered)
+        } else if was_open && observed.is_refused {
+            Some(DeathProof::ClosedPort)
+        } else if is_address_taken || is_key_taken {
+            Some(DeathProof::Successor)
+        } else {
+            observed.is_deleted.then_some(DeathProof::Deleted)
+        }
+    }
+
+    fn check_at(&mut self, at: Instant, workload: WorkloadId) {
+        let Some(tracked) = self.workloads.get_mut(&workload) else { return };
+        self.schedule.remove(&(std::mem::replace(&mut tracked.check_at, at), workload));
+        self.schedule.insert((at, workload));
+    }
+}

@@ -1,0 +1,86 @@
+use super::DeathProof::{ClosedPort, Deleted, Deregistered, Successor};
+use super::*;
+use causeway_model::Locality;
+
+const SILENT: WorkloadId = WorkloadId(1);
+
+fn at_port(port: u16, is_refused: bool) -> Observation {
+    Observation { source: Some(([127, 0, 0, 1], port).into()), is_refused, ..Default::default() }
+}
+
+fn attach(tracker: &mut DeathTracker, now: Instant, id: u64, key: u8, observed: Observation) {
+    let row = WorkloadRow {
+        workload: WorkloadId(id),
+        identity: "spiffe://iad.mesh/ns/shop/sa/pay".parse().unwrap(),
+        services: Vec::new(),
+        locality: Locality { region: "r".into(), zone: "z".into() },
+        weight: 1,
+        overlay: observed.source.into_iter().collect(),
+        release: String::new(),
+        svid_key: [key; 32],
+        older_keys: Box::default(),
+        seq: 0,
+        attached: true,
+    };
+    tracker.handle_present(now, &row);
+    assert_eq!(tracker.handle_observation(now, row.workload, observed), None);
+}
+
+fn silent(now: Instant, baseline: Observation) -> DeathTracker {
+    let mut tracker = DeathTracker::default();
+    attach(&mut tracker, now, 1, 1, baseline);
+    tracker.handle_absent(now, SILENT);
+    tracker
+}
+
+#[test]
+fn a_refusal_is_proof_only_where_datagrams_were_accepted() {
+    let now = Instant::now();
+    for (before, after, expected) in [
+        (at_port(7, false), at_port(7, true), Some(ClosedPort)),
+        (at_port(7, false), at_port(7, false), None),
+        (at_port(7, true), at_port(7, true), None),
+        (at_port(7, false), at_port(8, true), None),
+        (at_port(7, true), Observation { is_deleted: true, ..at_port(7, true) }, Some(Deleted)),
+    ] {
+        let mut tracker = silent(now, before);
+        assert_eq!(tracker.handle_observation(now, SILENT, after), expected);
+        assert_eq!(tracker.is_dead(SILENT), expected.is_some());
+    }
+}
+
+#[test]
+fn a_successor_has_the_address_or_outlasts_it_with_its_key() {
+    let now = Instant::now();
+    for (port, key, expected) in
+        [(7, 2, [Some(Successor); 2]), (8, 1, [None, Some(Successor)]), (8, 2, [None; 2])]
+    {
+        let mut tracker = silent(now, at_port(7, false));
+        attach(&mut tracker, now, 2, key, at_port(port, false));
+        let observe = |at| tracker.handle_observation(at, SILENT, at_port(7, false));
+        assert_eq!([now, now + SUCCESSOR_DELAY].map(observe), expected);
+    }
+}
+
+#[test]
+fn a_deregistered_workload_is_dead_and_later_forgotten() {
+    let now = Instant::now();
+    let mut tracker = silent(now, at_port(7, false));
+    tracker.handle_deregister(SILENT);
+    let (workload, earlier) = tracker.take_due(now).unwrap();
+    assert_eq!(tracker.handle_observation(now, workload, earlier), Some(Deregistered));
+    assert!(tracker.take_due(now + RETENTION).is_none());
+    assert!(tracker.workloads.is_empty() && tracker.holders.is_empty());
+}
+
+#[test]
+fn a_handover_behind_a_rate_limited_firewall_is_no_proof() {
+    let now = Instant::now();
+    let later = now + Duration::from_secs(60);
+    let mut tracker = DeathTracker::default();
+    attach(&mut tracker, now, 1, 1, at_port(7, false));
+    attach(&mut tracker, now, 2, 1, at_port(8, true));
+    tracker.handle_observation(later, WorkloadId(2), at_port(8, false));
+    tracker.handle_absent(later, SILENT);
+    assert_eq!(tracker.handle_observation(later + SUCCESSOR_DELAY, SILENT, at_port(7, true)), None);
+}
