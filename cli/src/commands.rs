@@ -10,6 +10,8 @@ pub(crate) mod completions;
 pub(crate) mod credential;
 pub(crate) mod dashboard;
 pub(crate) mod delete;
+#[cfg(target_os = "linux")]
+mod detach;
 pub(crate) mod diagnose;
 pub(crate) mod diff;
 pub(crate) mod edges;

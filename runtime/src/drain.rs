@@ -15,6 +15,7 @@ pub struct Drain {
     begun: CancellationToken,
     closed: CancellationToken,
     live: TaskTracker,
+    calls: TaskTracker,
 }
 
 /// Starts the drain. Dropping it has no effect.
@@ -27,6 +28,7 @@ pub struct DrainTrigger {
 #[derive(Debug)]
 pub struct DrainGuard {
     _live: TaskTrackerToken,
+    _call: Option<TaskTrackerToken>,
 }
 
 /// The result of a drain.
@@ -45,6 +47,7 @@ impl Drain {
             begun: CancellationToken::new(),
             closed: CancellationToken::new(),
             live: TaskTracker::new(),
+            calls: TaskTracker::new(),
         };
         (DrainTrigger { drain: drain.clone() }, drain)
     }
@@ -68,7 +71,12 @@ impl Drain {
     /// Returns a guard that the drain waits for. It may be taken during the drain, to cover work
     /// that was just being accepted.
     pub fn guard(&self) -> DrainGuard {
-        DrainGuard { _live: self.live.token() }
+        DrainGuard { _live: self.live.token(), _call: None }
+    }
+
+    /// The same for a call, which a drain cannot shorten as it does an idle connection.
+    pub fn call_guard(&self) -> DrainGuard {
+        DrainGuard { _live: self.live.token(), _call: Some(self.calls.token()) }
     }
 
     /// Number of guards held.
@@ -78,6 +86,12 @@ impl Drain {
 }
 
 impl DrainTrigger {
+    /// Resolves at a moment without [calls](Drain::call_guard), at which a drain would be short.
+    pub async fn wait_between_calls(&self) {
+        self.drain.calls.close();
+        self.drain.calls.wait().await;
+    }
+
     /// Begins the drain, but keeps accepting work from clients that are unaware of it until
     /// [`DrainTrigger::drain`] is called.
     pub fn begin(&self) {

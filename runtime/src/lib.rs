@@ -4,8 +4,6 @@
 //! This crate has no mesh concepts (clusters, services, gateways) or protocols. Its only global
 //! state is the release, the log subscriber and the signal handlers.
 
-#![forbid(unsafe_code)]
-
 pub mod bind;
 pub mod clock;
 pub mod config;
@@ -17,6 +15,7 @@ pub mod handover;
 pub mod https;
 pub mod limits;
 pub mod logs;
+pub mod memory;
 pub mod metrics;
 pub mod readiness;
 pub mod release;

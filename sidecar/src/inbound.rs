@@ -210,6 +210,7 @@ pub(crate) async fn serve_stream(
     access.is_served = inbound.policy.borrow().serves(&header.service);
     access.protocol = header.protocol;
     access.trace.read_stream_header(header);
+    let _call = (header.protocol != Protocol::Udp).then(|| inbound.drain.call_guard());
     let span = access.log_span();
     prepare_call(inbound, peer, header, &access).in_span(span).await;
     // requests and flows are boxed to keep the future of long-lived TCP streams small

@@ -28,6 +28,7 @@ mod http;
 mod ingress_listener;
 mod intercept;
 mod late_detection;
+mod lost_endpoint;
 mod open_stream;
 mod opener;
 mod pool;
@@ -175,6 +176,7 @@ impl ConnectionProxy {
             return remaining;
         }
         access.mark_relaying();
+        let _call = self.admission.drain.call_guard();
         let context = RelayContext { meter: &access.meter, readers: open.lease.peer().readers() };
         let end = relay(tcp, &mut open.stream, open.prelude.take(), context, idle).await;
         access.record_relay_end(end, open.lease.peer());

@@ -4,6 +4,7 @@ mod direct_paths;
 mod half_closed;
 pub(crate) mod hello;
 mod identity_header;
+mod keep_alive;
 mod liveness;
 mod local_ingress;
 mod membership;
@@ -25,7 +26,7 @@ pub(crate) use wire_meter::WireMeter;
 use crate::udp::FlowTable;
 use causeway_control::AddressWatch;
 use causeway_identity::{MAX_CLOCK_SKEW, not_after};
-use causeway_model::{ClusterId, Locality, ReasonCode, SpiffeId, WorkloadId};
+use causeway_model::{ClusterId, Locality, ReasonCode, ServiceName, SpiffeId, WorkloadId};
 use causeway_policy::Caller;
 use causeway_runtime::InSpan;
 use causeway_runtime::clock::next_tick;
@@ -36,8 +37,7 @@ use causeway_transport::{
     close_reason, peer_chain,
 };
 use causeway_wire::data::{
-    CompressedServices, DataHello, DataMessage, LARGE_PACKETS, RESET_NOTICES, STRIPES,
-    WorkloadDescription,
+    CompressedServices, DataHello, DataMessage, LARGE_PACKETS, RESET_NOTICES, WorkloadDescription,
 };
 use causeway_wire::{CloseCode, Message};
 use futures_util::future::Shared;
@@ -62,12 +62,6 @@ const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 const SUPERSEDED_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A connection stays active for at least this long after its last stream.
 const ACTIVITY_LINGER: Duration = Duration::from_secs(2);
-/// The keep-alive interval of a connection that is not active.
-const IDLE_KEEP_ALIVE: Duration = Duration::from_secs(10);
-/// How often the receive counter of an active connection is checked.
-const LIVENESS_INTERVAL: Duration = Duration::from_millis(500);
-/// The same while the connection is suspect, since streams are waiting for it to recover.
-const SUSPECT_LIVENESS_INTERVAL: Duration = Duration::from_millis(100);
 
 /// When the peer's certificate expires, including clock slack.
 pub(crate) fn valid_until(connection: &Connection) -> SystemTime {
@@ -90,6 +84,8 @@ pub(crate) struct PeerConnection {
     pub(crate) description: OnceLock<Arc<WorkloadDescription>>,
     /// Set if a server in another cluster has services with compression.
     pub(crate) compressed: OnceLock<CompressedServices>,
+    /// Set if a server has background services.
+    pub(crate) background: OnceLock<CompressedServices>,
     /// The address that a local client says it has.
     pub(crate) claimed_ip: Option<IpAddr>,
     /// What the registry says about that, and when it was asked.
@@ -153,6 +149,11 @@ impl PeerConnection {
         tokio::spawn(send.in_span(current_span()));
     }
 
+    /// Whether the server wants the traffic of `service` to yield to other traffic.
+    pub(crate) fn is_background(&self, service: &ServiceName) -> bool {
+        self.background.get().is_some_and(|services| services.contains(service))
+    }
+
     /// The client's addresses; empty if the registry has not confirmed any.
     pub(crate) fn source_ips(&self) -> &[IpAddr] {
         self.verified_ips.get().map_or(&[], Vec::as_slice)
@@ -167,8 +168,7 @@ impl PeerConnection {
         spare: &SpareWindows,
     ) -> Self {
         let now = Instant::now();
-        let readers =
-            StalledReaders::new(connection.clone(), spare, hello.version.protocol >= STRIPES);
+        let readers = StalledReaders::new(connection.clone(), spare, hello.version.protocol);
         if hello.version.protocol >= RESET_NOTICES {
             readers.flow_control().enable_reset_notices();
         }
@@ -184,6 +184,7 @@ impl PeerConnection {
             cluster_locality: OnceLock::new(),
             description: OnceLock::new(),
             compressed: OnceLock::new(),
+            background: OnceLock::new(),
             claimed_ip: hello.direct.first().map(SocketAddr::ip),
             platform_answer: OnceLock::new(),
             verified_ips: OnceLock::new(),
@@ -214,6 +215,9 @@ impl PeerConnection {
         if let Some(compressed) = details.compressed {
             self.compressed.get_or_init(|| compressed);
         }
+        if let Some(background) = details.background {
+            self.background.get_or_init(|| background);
+        }
         if let Some(description) = details.description {
             self.description.get_or_init(|| description);
         }
@@ -236,9 +240,14 @@ impl PeerConnection {
         }
     }
 
-    /// Sets whether a resumed connection's handshake is overdue.
+    /// Sets whether a reply, or a resumed connection's handshake, is overdue.
     pub(crate) fn set_suspect(&self, suspect: bool) {
-        self.suspect.send_replace(suspect);
+        if self.suspect.send_replace(suspect) != suspect {
+            tracing::debug!(
+                endpoint = %self, doubtful = suspect,
+                "peer connection liveness changed"
+            );
+        }
     }
 
     /// Whether the connection is neither closed nor expired.
@@ -304,62 +313,6 @@ impl PeerConnection {
         }
     }
 
-    /// Sends keep-alives and keeps the suspect state up to date. `keep_alive` is their interval
-    /// while the connection is active.
-    pub(crate) async fn monitor_liveness(
-        &self,
-        keep_alive: Duration,
-        overlay: &Overlay,
-    ) -> Infallible {
-        let mut active = self.active.subscribe();
-        let mut gateways = overlay.any_alive();
-        loop {
-            let suspect = self.is_suspect();
-            if !suspect && !*active.borrow_and_update() && !self.liveness.lock().is_awaiting_ack() {
-                let received = self.received();
-                // neither wait can fail: `self` and the overlay own the senders
-                tokio::select! {
-                    _ = active.changed() => continue,
-                    // an older release sends its own keep-alives
-                    () = sleep(IDLE_KEEP_ALIVE.max(keep_alive)) => if self.received() != received {
-                        continue;
-                    },
-                    // the peer may have dropped the connection during an outage
-                    _ = gateways.changed() => {}
-                }
-                self.send_keep_alive();
-            }
-            sleep(if suspect { SUSPECT_LIVENESS_INTERVAL } else { LIVENESS_INTERVAL }).await;
-            let stats = self.connection.stats();
-            let now = Instant::now();
-            let (now_suspect, is_due) = {
-                let mut liveness = self.liveness.lock();
-                liveness.update(stats.udp_rx.datagrams, now);
-                (
-                    liveness.is_suspect(now, stats.path.rtt, keep_alive),
-                    liveness.poll_keep_alive(now, keep_alive),
-                )
-            };
-            if is_due {
-                self.send_keep_alive();
-            }
-            if now_suspect != suspect {
-                tracing::debug!(
-                    endpoint = %self, doubtful = now_suspect,
-                    "peer connection liveness changed"
-                );
-                self.suspect.send_replace(now_suspect);
-            }
-        }
-    }
-
-    /// Sends an empty datagram, because quinn cannot change its keep-alive interval.
-    fn send_keep_alive(&self) {
-        self.expect_ack();
-        // fails if the connection has closed, which its owner notices
-        let _ = self.connection.send_datagram(bytes::Bytes::new());
-    }
-
     /// Marks the connection and the sidecar as active while there are streams, and counts its
     /// packets in that time.
     async fn track_activity(&self, overlay: &Overlay, meter: &mut WireMeter<'_>) -> Infallible {
@@ -386,6 +339,15 @@ impl PeerConnection {
         self.wake.notify_one();
     }
 
+    /// After the close, makes sure that a peer that may still have streams learns of it.
+    pub(crate) fn repeat_close(&self, endpoint: &OverlayEndpoint) {
+        let code = self.local_close().map(|close| close.code);
+        if !matches!(code, None | Some(CloseCode::InstanceGone | CloseCode::Done)) {
+            let repeat = endpoint.clone().repeat_close(self.connection.clone());
+            tokio::spawn(repeat.in_span(current_span()));
+        }
+    }
+
     /// Why this side closed the connection, if it did.
     pub(crate) fn local_close(&self) -> Option<&LocalClose> {
         self.trust_guard.local_close()
@@ -404,9 +366,11 @@ impl PeerConnection {
 
     /// Counts a stream until the lease is dropped.
     pub(crate) fn lease(self: &Arc<Self>) -> StreamLease {
-        if self.streams.fetch_add(1, Relaxed) == 0 {
+        let before = self.streams.fetch_add(1, Relaxed);
+        if before == 0 {
             self.first_stream.notify_one();
         }
+        self.readers.flow_control().cover_streams(before);
         StreamLease(StreamPeer::Sidecar(Arc::clone(self)))
     }
 

@@ -275,9 +275,11 @@ impl<'a> ToPeerCopier<'a> {
             if self.eof {
                 return Ok(());
             }
+            // what the credit does not cover would hold its whole slab while it waits
+            let most = send.room().max(MAX_COPIED_BYTES);
             let read = tokio::select! {
                 biased;
-                read = read_tcp(tcp) => read,
+                read = read_tcp_up_to(tcp, most) => read,
                 end = self.shared.stop_check.stopped(send) => return Err(end),
             };
             self.eof = read.as_ref().map_or(true, Bytes::is_empty);
@@ -460,7 +462,8 @@ fn try_read_slab(tcp: &TcpStream, most: usize) -> io::Result<Bytes> {
             *slab = BytesMut::with_capacity(SLAB_SIZE);
         }
         let count = try_read_draining(tcp, &mut slab.limit(most))?;
-        if count > MAX_COPIED_BYTES {
+        // with little credit, the data may wait for long
+        if count > MAX_COPIED_BYTES && most > MIN_READ_CAPACITY {
             return Ok(slab.split().freeze());
         }
         let copy = Bytes::copy_from_slice(slab);

@@ -90,10 +90,17 @@ pub fn run(config: SidecarConfig, ingress: Option<IngressSettings>) -> Result<()
             sidecar = Box::pin(start(config, ingress)) => sidecar?,
             _ = &mut signal => return Ok(()),
         };
+        let replaced = async {
+            sidecar.taken_over().await;
+            if hot_restart::keeps_connections(&sidecar.control) {
+                sidecar.finish_connections().await;
+            }
+        };
         tokio::select! {
+            never = causeway_runtime::memory::trim_periodically() => match never {},
             _ = &mut signal => {}
             () = sidecar.failed() => {}
-            () = sidecar.taken_over() => {}
+            () = replaced => {}
         }
         let failure = sidecar.failure();
         sidecar.shutdown(if failure.is_some() { Duration::ZERO } else { drain }).await;
@@ -107,6 +114,7 @@ async fn start(
     config: SidecarConfig,
     ingress: Option<IngressSettings>,
 ) -> Result<RunningSidecar, SidecarError> {
+    let is_ingress = ingress.is_some();
     let tasks = Tasks::new();
     let end = tasks.token().drop_guard();
     let metrics = Metrics::new();
@@ -222,6 +230,8 @@ async fn start(
         endpoint,
         incoming,
         outgoing,
+        is_ingress,
+        configured: config.services().into_keys().collect(),
         served: served_now,
         ownership,
         force_close: admission.force_close,

@@ -4,6 +4,9 @@ use socket2::Socket;
 use std::io;
 use std::net::SocketAddr;
 
+/// The kernel would buffer megabytes for each slow reader, and count them against the memory limit.
+const MAX_UNSENT: u32 = 32 << 10;
+
 /// Configures a socket that connects to `addr`, or listens on it. Accepted connections inherit the
 /// options.
 ///
@@ -16,6 +19,11 @@ pub(crate) fn set_tcp_options(socket: &Socket, addr: SocketAddr) -> io::Result<(
         if let Err(error) = socket.set_tcp_congestion(b"reno") {
             tracing::debug!(%error, "keeping the default congestion control");
         }
+    }
+    if causeway_runtime::memory::limit().is_some()
+        && let Err(error) = socket.set_tcp_notsent_lowat(MAX_UNSENT)
+    {
+        tracing::debug!(%error, "keeping the default send buffer");
     }
     // writes are already whole messages, so batching only adds delay
     socket.set_tcp_nodelay(true)

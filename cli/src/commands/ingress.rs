@@ -29,6 +29,9 @@ pub(crate) struct Args {
     /// Validate the settings and certificates, print the effective configuration, and exit
     #[arg(long)]
     check: bool,
+    /// Continue in the background, and return when ready; for a hot restart with --state-dir
+    #[arg(long, conflicts_with = "check", hide_short_help = true)]
+    detach: bool,
     #[command(flatten)]
     settings: SettingArgs<IngressConfig>,
 }
@@ -50,6 +53,8 @@ impl Args {
             causeway_sidecar::check_files(&config.sidecar).map_err(invalid)?;
             causeway_sidecar::check_certificates(&config.ingress)?;
             output::print(&effective(&config)?)?;
+        } else if self.detach {
+            super::detach::run(&config.sidecar)?;
         } else {
             causeway_sidecar::run(config.sidecar, Some(config.ingress))?;
         }

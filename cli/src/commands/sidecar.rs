@@ -24,7 +24,7 @@ const AFTER_HELP: &str = "Every flag is also a key in the configuration file, wi
     its value.\n\nThe token determines the workload's identity and which services it may serve. \
     With --state-dir, a restart needs no token while the certificate is valid (it is renewed well \
     before it expires). SIGTERM or Ctrl-C drains the sidecar: open connections may finish, new \
-    ones are refused. For a hot restart, start the new process while the old one runs, with the \
+    ones go elsewhere. For a hot restart, start the new process while the old one runs, with the \
     same state directory and user. It takes over the listeners, and once it is ready the old \
     process drains and exits.\n\nExamples:\n\
     \x20 causeway sidecar --token-file web.token --overlay 10.0.1.20:0 \\\n\
@@ -55,6 +55,9 @@ pub(crate) struct Args {
     /// Validate the file and flags, print the effective configuration with secrets masked, and exit
     #[arg(long)]
     check: bool,
+    /// Continue in the background, and return when ready; for a hot restart with --state-dir
+    #[arg(long, conflicts_with = "check", hide_short_help = true)]
+    detach: bool,
     #[command(flatten)]
     settings: SettingArgs<SidecarConfig>,
     /// Disable hot restart: do not take over listeners from a process with the same state
@@ -106,11 +109,14 @@ impl Args {
             None => {}
         }
         let check = self.check;
+        let detach = self.detach;
         let config = self.load().map_err(|errors| config_error("sidecar", &errors))?;
         if check {
             causeway_sidecar::check_files(&config)
                 .map_err(|errors| config_error("sidecar", &errors))?;
             output::print(&effective(&config)?)?;
+        } else if detach {
+            super::detach::run(&config)?;
         } else {
             causeway_sidecar::run(config, None)?;
         }

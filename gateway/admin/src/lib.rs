@@ -19,7 +19,6 @@ mod handlers;
 mod health_checks;
 mod ingress_backends;
 mod join_tokens;
-mod malloc_trim;
 mod name_check;
 mod path_choice;
 mod propose;
@@ -47,12 +46,11 @@ use std::sync::Arc;
 
 pub use authorize::shared_credential;
 pub use health_checks::local_causes;
-pub use malloc_trim::trim as trim_memory;
 
 /// Builds the admin API router. `peers` is used to query other gateways. `credential` is the
 /// initial shared credential, which gateways write into contexts until it is replaced.
 pub fn router(state: GatewayState, peers: ClusterPeers, credential: String) -> Router {
-    malloc_trim::fix_thresholds();
+    causeway_runtime::memory::fix_thresholds();
     let routes = handlers::routes(&state, peers)
         .layer(middleware::from_fn_with_state(state.clone(), suggest_closest_name))
         .with_state(state.clone());

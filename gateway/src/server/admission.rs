@@ -113,7 +113,7 @@ impl<'a> HandshakeAdmission<'a> {
                 () = sleep(RECHECK_INTERVAL), if waiting > 0 => {}
                 () = sleep(TRIM_PAUSE), if needs_trim => {
                     self.untrimmed = 0;
-                    tokio::task::spawn_blocking(causeway_gateway_admin::trim_memory);
+                    tokio::task::spawn_blocking(causeway_runtime::memory::trim);
                 }
             }
         }

@@ -1,5 +1,6 @@
 //! Connects the congestion control [`model`] to quinn, and shares what it learns about a path.
 
+mod background;
 mod known_paths;
 mod loss_filter;
 mod model;
@@ -8,10 +9,10 @@ mod outage;
 pub(crate) use known_paths::{KnownPath, KnownPaths};
 
 use crate::redundancy::{
-    DuplicationReason, FIRST_FLIGHT_BYTES, MAX_REDUNDANT_IN_FLIGHT, ResendMark, TransmitMark,
-    mark_next, resend_period,
+    ClosePacket, DuplicationReason, FIRST_FLIGHT_BYTES, MAX_REDUNDANT_IN_FLIGHT, ResendMark,
+    TransmitMark, mark_next, resend_period,
 };
-use model::{CongestionModel, INITIAL_WINDOW};
+use model::{CongestionModel, INITIAL_WINDOW, MIN_WINDOW};
 use outage::OutageAllowance;
 use quinn::Connection;
 use quinn::congestion::{Controller, ControllerFactory};
@@ -48,8 +49,15 @@ impl ControllerFactory for CongestionFactory {
 #[derive(Debug, Default)]
 pub(crate) struct CongestionHandle {
     min_rtt_us: AtomicU64,
+    window: AtomicU64,
+    bandwidth: AtomicU64,
+    /// Set when this side closes the connection.
+    close: OnceLock<Arc<ClosePacket>>,
     path: OnceLock<Arc<KnownPath>>,
     is_redundant: AtomicBool,
+    is_background: AtomicBool,
+    /// The next packet may exceed the window.
+    is_urgent: AtomicBool,
     /// About how many packet bytes the small writes need that were not sent yet.
     small_writes: AtomicU64,
 }
@@ -66,9 +74,43 @@ impl CongestionHandle {
         Duration::from_micros(self.min_rtt_us.load(Relaxed))
     }
 
+    /// The congestion window at the last ACK, in bytes.
+    pub(crate) fn window(&self) -> u64 {
+        self.window.load(Relaxed)
+    }
+
+    /// The measured bandwidth in bytes per second.
+    pub(crate) fn bandwidth(&self) -> u64 {
+        self.bandwidth.load(Relaxed)
+    }
+
+    /// Lets the next packet exceed the window.
+    pub(crate) fn set_urgent(&self) {
+        self.is_urgent.store(true, Relaxed);
+    }
+
+    /// Keeps the next packet. quinn would hold it back like the unsent data before it.
+    pub(crate) fn on_close(&self) {
+        self.close.get_or_init(Arc::default);
+    }
+
+    /// The packet that has closed the connection.
+    pub(crate) fn take_close_packet(&self) -> Option<Arc<Vec<u8>>> {
+        self.close.get()?.swap(None)
+    }
+
     /// Sends the connection's small packets twice from now on. Returns whether that is new.
     pub(crate) fn enable_redundancy(&self) -> bool {
         !self.is_redundant.swap(true, Relaxed)
+    }
+
+    /// Makes the connection yield to other traffic. Returns whether that is new.
+    pub(crate) fn set_background(&self) -> bool {
+        !self.is_background.swap(true, Relaxed)
+    }
+
+    pub(crate) fn is_background(&self) -> bool {
+        self.is_background.load(Relaxed)
     }
 
     /// Records that a whole message of `bytes` was written to a stream.
@@ -103,7 +145,8 @@ impl CongestionController {
     /// Which part of a transmit of `bytes` is not bulk data. `None` on a short path.
     fn resend_mark(&self, now: Instant, bytes: u64) -> Option<ResendMark> {
         let expires = now + resend_period(self.shared.min_rtt())?;
-        let is_bulk = self.in_flight > MAX_REDUNDANT_IN_FLIGHT;
+        // copies would overload a slow path that is full, and its lost probes cause more failovers
+        let is_bulk = self.in_flight > MAX_REDUNDANT_IN_FLIGHT.min(self.model.window() / 2);
         if is_bulk && bytes < self.model.mtu() {
             // probably an ACK, while the written data waits for the window
             return Some(ResendMark { bytes, expires });
@@ -120,6 +163,10 @@ impl CongestionController {
 
 impl Controller for CongestionController {
     fn on_sent(&mut self, now: Instant, bytes: u64, _: u64) {
+        self.shared.is_urgent.store(false, Relaxed);
+        if self.shared.is_background() {
+            self.model.set_background(now);
+        }
         let room = self.model.window().saturating_sub(self.in_flight);
         self.outage.on_sent(now, bytes, room, self.model.mtu());
         self.in_flight += bytes;
@@ -129,7 +176,11 @@ impl Controller for CongestionController {
         } else {
             (self.sent < FIRST_FLIGHT_BYTES).then_some(DuplicationReason::FirstFlight)
         };
-        mark_next(TransmitMark { duplication, resend: self.resend_mark(now, bytes) });
+        mark_next(TransmitMark {
+            duplication,
+            resend: self.resend_mark(now, bytes),
+            close: self.shared.close.get().cloned(),
+        });
         self.sent += bytes;
         // only a connection that is about to fill its window takes a share of the known bandwidth
         if !self.is_seeded
@@ -147,8 +198,9 @@ impl Controller for CongestionController {
         sent: Instant,
         bytes: u64,
         app_limited: bool,
-        _: &RttEstimator,
+        rtt: &RttEstimator,
     ) {
+        self.model.smoothed_rtt = rtt.get();
         self.acked += bytes;
         self.outage.on_ack(now, bytes);
         self.model.on_ack(now, sent, bytes, app_limited);
@@ -157,6 +209,8 @@ impl Controller for CongestionController {
     fn on_end_acks(&mut self, now: Instant, in_flight: u64, _: bool, _: Option<u64>) {
         self.in_flight = in_flight;
         let ended = self.model.on_end_acks(now, in_flight + std::mem::take(&mut self.acked));
+        self.shared.window.store(self.model.window(), Relaxed);
+        self.shared.bandwidth.store(self.model.bandwidth(), Relaxed);
         let Some(min_rtt) = self.model.min_rtt() else { return };
         self.shared
             .min_rtt_us
@@ -180,6 +234,12 @@ impl Controller for CongestionController {
         let window = self.model.window();
         if self.in_flight + 2 * self.model.mtu() < window {
             return window;
+        }
+        if self.shared.is_urgent.load(Relaxed) || self.shared.close.get().is_some() {
+            return self.in_flight + 3 * self.model.mtu();
+        }
+        if window < MIN_WINDOW {
+            return window + self.outage.bytes_if_congested(Instant::now(), self.model.mtu());
         }
         window + self.outage.bytes(Instant::now(), self.model.mtu())
     }
@@ -214,7 +274,7 @@ mod tests {
         };
         assert_eq!(kept(100), 0);
         handle.min_rtt_us.store(80_000, Relaxed);
-        assert_eq!([kept(12_000), kept(1 << 20), kept(12_000)], [12_000, 0, 0]);
+        assert_eq!([kept(12_000), kept(INITIAL_WINDOW / 2), kept(12_000)], [12_000, 0, 0]);
         handle.on_write(64 << 10);
         handle.on_write(3000 - 128);
         assert_eq!([kept(50), kept(2400), kept(12_000), kept(12_000)], [50, 2400, 600, 0]);

@@ -55,5 +55,11 @@ pub fn unloaded_rtt(connection: &Connection) -> Duration {
 
 /// Closes a connection; `message` is for the peer's operator.
 pub fn close(connection: &Connection, code: CloseCode, message: &str) {
+    CongestionHandle::of(connection).on_close();
     connection.close(code.code().into(), message.as_bytes());
+}
+
+/// Lets the next packet exceed the congestion window, which an outage has filled with lost ones.
+pub fn expedite_next_packet(connection: &Connection) {
+    CongestionHandle::of(connection).set_urgent();
 }

@@ -4,6 +4,7 @@
 
 mod bootstrap;
 mod large_packets;
+mod lost_close;
 
 use crate::congestion::CongestionHandle;
 use crate::error::ConnectError;

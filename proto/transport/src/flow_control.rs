@@ -1,6 +1,9 @@
 //! The flow control windows of one connection between sidecars. They grow with the path.
 //!
-//! quinn's stream window is fixed, and must stay small: it closes a connection if one stream has
+//! quinn's stream window is fixed. A slow reader would hold all of it in memory, so readers grant
+//! *credit* below it, according to their rate.
+//!
+//! That window must also stay small: quinn closes a connection if one stream has
 //! more than 1,024 gaps. A transfer that needs more therefore continues on *stripes*:
 //! unidirectional streams that each carry the next MiB. The reader grants as many as it consumes in
 //! five round trips, so a slow reader gets none. Both sides draw on a process-wide
@@ -11,6 +14,8 @@
 
 mod budget;
 mod control;
+mod credit_reader;
+mod credit_writer;
 mod demand;
 mod large_packets;
 mod path_quality;
@@ -21,15 +26,19 @@ mod wire_bytes;
 mod writer;
 
 pub use budget::WindowBudget;
+pub(crate) use credit_reader::CreditReader;
+pub(crate) use credit_writer::CreditWriter;
 pub use large_packets::LargePackets;
 pub(crate) use reader::StripeReader;
 pub use wire_bytes::WireBytes;
-pub(crate) use writer::StripeWriter;
+pub(crate) use writer::{StripeWriter, poll_write_at_most};
 
 use crate::congestion::CongestionHandle;
 use crate::settings::{TransportSettings, UNI_STREAMS};
 use budget::WindowReservation;
-use causeway_wire::data::DataMessage;
+use causeway_wire::data::{DataMessage, INITIAL_CREDIT, STREAM_CREDIT, STRIPES};
+use credit_reader::GrantedCredit;
+use credit_writer::{MAX_ALLOWANCE, ReceivedCredits};
 use demand::WindowDemand;
 use large_packets::{LargePacketDemand, StripeConnections};
 use quinn::{Connection, ConnectionError, VarInt};
@@ -38,13 +47,17 @@ use reset_notices::TcpResetNotices;
 use rustc_hash::FxHashMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 use writer::OutboundTransfer;
 
 /// The size of a stripe in bytes. Even at the smallest packet size, it has too few packets for
 /// 1,024 gaps.
 const STRIPE: u64 = 1 << 20;
+/// A reader with a smaller stream window asks for stripes of that size, which is at least this.
+const MIN_STRIPE: u64 = 64 << 10;
+/// A transfer returns its window after this time without progress, or four round trips.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Stripes that replace a stream's own window, and so need no budget.
 const FREE_STRIPES: u64 = 2;
 /// A stream can be striped after this many bytes. Shorter ones have no state here.
@@ -63,6 +76,13 @@ pub struct FlowControl {
     budget: WindowBudget,
     /// Whether the peer supports stripes.
     peer_stripes: bool,
+    /// Whether it supports credit.
+    uses_credit: bool,
+    /// This side's QUIC window per stream, and the size of the stripes that it grants.
+    stream_window: u64,
+    stripe_size: u64,
+    /// The number of streams whose initial credit the connection's windows include.
+    covered_streams: AtomicU64,
     /// Bytes written and read outside of stripes.
     written: AtomicU64,
     read: AtomicU64,
@@ -78,6 +98,13 @@ struct FlowControlState {
     /// Transfers by the ID of their stream.
     outbound: FxHashMap<u64, OutboundTransfer>,
     inbound: FxHashMap<u64, InboundTransfer>,
+    credits: ReceivedCredits,
+    granted: FxHashMap<u64, GrantedCredit>,
+    /// The sum of their reservations, and its highest value.
+    granted_bytes: u64,
+    peak_granted: u64,
+    /// The size of the stripes that the peer grants.
+    peer_stripe_size: u64,
     /// Messages for the control stream.
     outbox: Vec<DataMessage>,
     send: ConnectionWindow,
@@ -120,17 +147,22 @@ impl ConnectionWindow {
 }
 
 impl FlowControl {
-    /// Manages the windows of an admitted `connection`.
+    /// Manages the windows of an admitted `connection`, whose peer has the version `peer_protocol`.
     pub fn new(
         connection: Connection,
         settings: &TransportSettings,
         budget: &WindowBudget,
-        peer_stripes: bool,
+        peer_protocol: u16,
     ) -> Arc<Self> {
         let settings = settings.clamped();
         let state = FlowControlState {
             outbound: FxHashMap::default(),
             inbound: FxHashMap::default(),
+            credits: ReceivedCredits::default(),
+            granted: FxHashMap::default(),
+            granted_bytes: 0,
+            peak_granted: 0,
+            peer_stripe_size: STRIPE,
             outbox: Vec::new(),
             send: ConnectionWindow::new(settings.send_window, budget.for_sending()),
             receive: ConnectionWindow::new(
@@ -145,11 +177,17 @@ impl FlowControl {
             has_control_stream: false,
             closed: false,
         };
+        let uses_credit = peer_protocol >= STREAM_CREDIT;
+        let stream_window = settings.stream_receive_window.into();
         Arc::new(Self {
             congestion: CongestionHandle::of(&connection),
             connection,
             budget: budget.clone(),
-            peer_stripes,
+            peer_stripes: peer_protocol >= STRIPES,
+            uses_credit,
+            stream_window,
+            stripe_size: if uses_credit { STRIPE.min(stream_window) } else { STRIPE },
+            covered_streams: AtomicU64::new(0),
             written: AtomicU64::new(0),
             read: AtomicU64::new(0),
             state: Mutex::new(state),
@@ -181,6 +219,26 @@ impl FlowControl {
     /// Why a stripe was lost: the main connection's close, or else its own `error`.
     fn loss_cause(&self, error: ConnectionError) -> ConnectionError {
         self.connection.close_reason().unwrap_or(error)
+    }
+
+    /// Whether streams are limited by credit, so that stalled readers cannot block other streams.
+    pub fn uses_credit(&self) -> bool {
+        self.uses_credit
+    }
+
+    /// Makes room in the connection's windows for the initial credit of `open` streams.
+    pub fn cover_streams(&self, open: u32) {
+        let open = u64::from(open);
+        if self.uses_credit && open > self.covered_streams.load(Relaxed) {
+            self.covered_streams.fetch_max(open * 2, Relaxed);
+            let state = &mut *self.lock();
+            self.apply_send_window(state);
+            self.apply_receive_window(state);
+        }
+    }
+
+    fn initial_credits(&self) -> u64 {
+        self.covered_streams.load(Relaxed) * INITIAL_CREDIT
     }
 
     /// Adds `bytes` to the receive window for readers that have stalled, replacing the last value.
@@ -222,23 +280,32 @@ impl FlowControl {
                 window.extra.resize(needed.saturating_sub(window.configured));
             }
         }
+        let timeout = IDLE_TIMEOUT.max(rtt * 4);
         for (&stream, transfer) in &mut state.inbound {
-            state.outbox.extend(transfer.shrink_if_idle(stream, now, rtt));
+            state.outbox.extend(transfer.shrink_if_idle(stream, now, timeout));
         }
+        for (&stream, credit) in &mut state.granted {
+            if let Some(limit) = credit.withdraw_if_idle(now, timeout) {
+                state.outbox.push(self.credit_message(stream, limit).into());
+            }
+        }
+        state.granted_bytes = state.granted.values().map(GrantedCredit::reserved).sum();
+        state.credits.expire(now);
         if !state.outbox.is_empty() {
             self.outbox_filled.notify_one();
         }
         state.outbound.retain(|_, transfer| !transfer.is_abandoned(now));
         self.apply_send_window(state);
         self.apply_receive_window(state);
-        state.send.applied > state.send.configured
-            || state.receive.applied > state.receive.configured + state.stalled
+        state.send.applied > state.send.configured + self.initial_credits()
+            || state.receive.extra.bytes() + state.granted_bytes > 0
+            || state.inbound.values().any(|transfer| transfer.reserved() > 0)
             || state.outbound.values().any(OutboundTransfer::is_finished)
     }
 
     fn apply_send_window(&self, state: &mut FlowControlState) {
-        let stripes = state.outbound.values().map(OutboundTransfer::reserved).sum();
-        if let Some(window) = state.send.update(stripes) {
+        let stripes: u64 = state.outbound.values().map(OutboundTransfer::reserved).sum();
+        if let Some(window) = state.send.update(stripes + self.initial_credits()) {
             self.connection.set_send_window(window);
             if let Some(stripes) = &state.stripe_connections.sending {
                 stripes.connection.set_send_window(window);
@@ -249,11 +316,16 @@ impl FlowControl {
     fn apply_receive_window(&self, state: &mut FlowControlState) {
         let stripes: u64 = state.inbound.values().map(InboundTransfer::reserved).sum();
         let connections = || state.stripe_connections.receiving.iter().chain([&self.connection]);
-        if let Some(window) = state.receive.update(stripes + state.stalled) {
+        // quinn takes a reduction back only from later reads, so going up and down would add up
+        state.peak_granted = state.peak_granted.max(state.granted_bytes.next_multiple_of(STRIPE));
+        let allowance = if self.uses_credit { MAX_ALLOWANCE } else { 0 };
+        let unread = state.stalled + self.initial_credits() + state.peak_granted + allowance;
+        // quinn announces credit in eighths of the whole window, so that much must stay free
+        if let Some(window) = state.receive.update(stripes + unread + unread / 7) {
             connections().for_each(|each| each.set_receive_window(varint(window)));
         }
         // doubled, because quinn announces freed streams in batches
-        let needed = stripes / STRIPE + FREE_STRIPES * state.inbound.len() as u64;
+        let needed = stripes / self.stripe_size + FREE_STRIPES * state.inbound.len() as u64;
         let allowed = u64::from(UNI_STREAMS) + 2 * needed;
         if std::mem::replace(&mut state.uni_streams, allowed) != allowed {
             connections().for_each(|each| each.set_max_concurrent_uni_streams(varint(allowed)));

@@ -39,7 +39,9 @@ pub use close_reason::{
     TlsRefusal, TlsRefusalCause, close_reason, close_reason_text, is_admission_refusal,
     is_refused_handshake, is_revoked_close, tls_refusal,
 };
-pub use connection::{alpn, close, exporter, peer_chain, peer_identity, unloaded_rtt};
+pub use connection::{
+    alpn, close, expedite_next_packet, exporter, peer_chain, peer_identity, unloaded_rtt,
+};
 pub use endpoint::{BootstrapEndpoint, ConnectionKind, OverlayDestination, OverlayEndpoint};
 pub use error::{ConnectError, FrameError, PeerError};
 pub use flow_control::{FlowControl, LargePackets, WindowBudget, WireBytes};

@@ -4,8 +4,9 @@
 //! transmit to the connection's congestion controller just before it sends it, on the same thread,
 //! so the controller marks it here.
 
+use arc_swap::ArcSwapOption;
 use std::cell::Cell;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// With more bytes in flight, a connection's full-size packets belong to a bulk transfer.
@@ -30,13 +31,18 @@ pub(crate) enum DuplicationReason {
 }
 
 /// Which copies of a transmit are wanted.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(crate) struct TransmitMark {
     /// Why it is sent twice immediately.
     pub(crate) duplication: Option<DuplicationReason>,
     /// What is sent again after a failover.
     pub(crate) resend: Option<ResendMark>,
+    /// Where to keep it, if it closes its connection.
+    pub(crate) close: Option<Arc<ClosePacket>>,
 }
+
+/// The latest packet of a connection that is closing.
+pub(crate) type ClosePacket = ArcSwapOption<Vec<u8>>;
 
 /// The part of a transmit that is kept for a failover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,7 +52,7 @@ pub(crate) struct ResendMark {
     pub(crate) expires: Instant,
 }
 
-const UNMARKED: TransmitMark = TransmitMark { duplication: None, resend: None };
+const UNMARKED: TransmitMark = TransmitMark { duplication: None, resend: None, close: None };
 
 thread_local! {
     static NEXT: Cell<TransmitMark> = const { Cell::new(UNMARKED) };

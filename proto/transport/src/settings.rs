@@ -67,34 +67,32 @@ settings! {
         ///
         /// They are split into datagrams that fit the path. A lower datagram-size disables them.
         pub large_packets: bool = value("BOOL", true),
-        /// Receive window per stream.
+        /// Receive window per stream, without `bulk-window`.
         ///
         /// 64 KiB to 2,400 KiB. The maximum keeps reassembly within 1,024 gaps.
         pub stream_receive_window: u32 = value("BYTES", 2 << 20),
         /// Receive window per connection.
         ///
-        /// At least the stream window. Unread data counts, so stalled streams could block the
-        /// others: see `stalled-receive-window`.
+        /// At least the stream window. It grows by the windows of the streams.
         pub connection_receive_window: u32 = value("BYTES", 32 << 20),
-        /// Extra receive window for stalled readers, across all connections.
+        /// Unread data of all streams, across all connections.
         ///
-        /// At most 1 GiB. Used once they fill half of a connection's window. Each stalled stream
-        /// takes one stream window, so the default allows 128 paused downloads without blocking
-        /// other streams.
+        /// At most 1 GiB, or a sixth of the memory limit. Near it, windows stay small. With a peer
+        /// before 0.3, each stalled stream takes a whole stream window of it.
         pub stalled_receive_window: u32 = value("BYTES", 256 << 20),
         /// Maximum unacknowledged data per connection.
         pub send_window: u32 = value("BYTES", 16 << 20),
         /// Extra window for fast transfers over long paths, across all connections.
         ///
-        /// At most 1 GiB. Applies to sending and to receiving separately. One transfer gets at most
-        /// half, and needs five times the path's bandwidth-delay product under loss.
+        /// At most 1 GiB, or a sixth of the memory limit. Applies to sending and to receiving
+        /// separately. One transfer gets at most half, and needs five times the path's
+        /// bandwidth-delay product under loss.
         pub bulk_window: u32 = value("BYTES", 256 << 20),
-        /// Idle timeout for QUIC connections.
+        /// How long connections survive while the other sidecar is silent.
         ///
-        /// A data connection survives a shorter outage, although timer backoff may delay recovery
-        /// by as long again. This is only a fallback: the control plane reports peers that are
-        /// gone.
-        pub idle_timeout: Duration = duration(secs(30)),
+        /// 1s to 5m. The lower value of the two sidecars applies. They end at once if the other is
+        /// known to be dead.
+        pub idle_timeout: Duration = duration(secs(180)),
         /// Keep-alive interval.
         ///
         /// For connections with open streams. At most half the idle timeout.
@@ -362,7 +360,7 @@ mod tests {
         assert_eq!(settings.clamped(), settings);
         assert_eq!(read("").unwrap(), settings);
         let text = settings.effective().unwrap().to_string();
-        assert!(text.contains("idle-timeout = \"30s\""), "{text}");
+        assert!(text.contains("idle-timeout = \"3m\""), "{text}");
         assert_eq!(read(&text).unwrap(), settings);
         assert!(read("datagram-siz = 1452").is_err());
     }

@@ -74,6 +74,21 @@ impl DataSendStream {
         }
     }
 
+    /// The bytes that the reader's credit allows now. More would wait in the caller's memory.
+    pub fn room(&self) -> usize {
+        match &self.0 {
+            SendHalf::Quic(quic) => quic.room().try_into().unwrap_or(usize::MAX),
+            SendHalf::Memory(_) => usize::MAX,
+        }
+    }
+
+    /// Lets last data, which cannot wait for the reader, use all of the stream's QUIC window.
+    pub fn ignore_credit(&mut self) {
+        if let SendHalf::Quic(quic) = &mut self.0 {
+            quic.ignore_credit();
+        }
+    }
+
     /// Compresses all further data. `prefix` is sent unchanged before it.
     pub fn compress(&mut self, prefix: Option<Bytes>, counters: CompressionCounters) {
         if let SendHalf::Quic(quic) = &mut self.0 {

@@ -32,7 +32,8 @@ impl Upload {
     async fn start(account: &str, is_supported: bool) -> Self {
         let pair = Pair::with_max_datagram(1452).await;
         // a small window keeps the gateways' socket buffers from overflowing
-        let settings = TransportSettings { send_window: 128 << 10, ..Default::default() };
+        let settings =
+            TransportSettings { send_window: 128 << 10, bulk_window: 0, ..Default::default() };
         pair.client.set_send_window(settings.send_window.into());
         let setups = Arc::<AtomicUsize>::default();
         let sides = [(&pair.a, &pair.client, true), (&pair.b, &pair.server, is_supported)];
@@ -44,7 +45,9 @@ impl Upload {
                 setups.fetch_add(1, Relaxed);
                 Ok(Arc::clone(&tls))
             });
-            let main = FlowControl::new(connection.clone(), &settings, &WindowBudget::new(0), true);
+            let budget = WindowBudget::new(&settings, None);
+            let protocol = causeway_wire::data::own_version().protocol;
+            let main = FlowControl::new(connection.clone(), &settings, &budget, protocol);
             let large = if is_on { large } else { None };
             tokio::spawn(Arc::clone(&main).run(large));
             tokio::spawn(async move { endpoint.accept().await });

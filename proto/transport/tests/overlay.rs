@@ -316,8 +316,8 @@ async fn the_largest_datagrams_are_found_and_given_up_in_a_black_hole() {
 async fn redundant_packets_take_both_gateways() {
     let pair = Pair::connected().await;
     let settings = TransportSettings::default();
-    let budget = causeway_transport::WindowBudget::new(0);
-    causeway_transport::FlowControl::new(pair.client.clone(), &settings, &budget, false)
+    let budget = causeway_transport::WindowBudget::new(&settings, None);
+    causeway_transport::FlowControl::new(pair.client.clone(), &settings, &budget, 1)
         .request_redundancy();
     // Datagrams are never retransmitted, and the gateways still answer probes.
     for (at, gateway) in pair.gateways.iter().enumerate() {

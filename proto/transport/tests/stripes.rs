@@ -10,7 +10,7 @@ use causeway_transport::{
     close_reason,
 };
 use causeway_wire::Message;
-use causeway_wire::data::{DataMessage, StripeStart};
+use causeway_wire::data::{DataMessage, STREAM_CREDIT, StripeStart};
 use std::sync::Arc;
 use std::time::Duration;
 use support::numbers::{OffsetWriter, verify};
@@ -31,17 +31,17 @@ struct LongPath {
 }
 
 impl LongPath {
-    async fn new(budget: u32, peer_stripes: bool) -> Self {
+    async fn new(bulk_window: u32, protocol: u16) -> Self {
         let identities = Identities::new();
         let gateway = FakeGateway::start(1).await;
         *gateway.delay.lock().unwrap() = ONE_WAY;
         let a = Sidecar::start(10, None).with_gateways(&[&gateway]).await;
         let b = Sidecar::start(11, Some(identities.server("b"))).with_gateways(&[&gateway]).await;
         let connections: [_; 2] = a.connect(&b, identities.client("a", "b")).await.into();
-        let budget = WindowBudget::new(budget);
+        let settings = TransportSettings { bulk_window, ..TransportSettings::default() };
+        let budget = WindowBudget::new(&settings, None);
         let [client, server] = connections.map(|connection| {
-            let flow_control =
-                FlowControl::new(connection, &TransportSettings::default(), &budget, peer_stripes);
+            let flow_control = FlowControl::new(connection, &settings, &budget, protocol);
             tokio::spawn(Arc::clone(&flow_control).run(None));
             flow_control
         });
@@ -84,7 +84,7 @@ impl LongPath {
 
 #[tokio::test]
 async fn data_is_complete_and_in_order_under_loss() {
-    let path = LongPath::new(256 << 20, true).await;
+    let path = LongPath::new(256 << 20, STREAM_CREDIT).await;
     let (mut numbers, mut recv) = path.transfer().await;
     let offset = path.stripe(&mut numbers, &mut recv).await;
     path.gateway.loses_every.store(47, std::sync::atomic::Ordering::Relaxed);
@@ -100,7 +100,7 @@ async fn data_is_complete_and_in_order_under_loss() {
 
 #[tokio::test]
 async fn a_stream_may_end_where_the_first_stripe_could_start() {
-    let path = LongPath::new(256 << 20, true).await;
+    let path = LongPath::new(256 << 20, STREAM_CREDIT).await;
     // The first transfer opens the congestion window. The writer of the second has finished when
     // the grant arrives.
     let (mut numbers, mut recv) = path.transfer().await;
@@ -116,7 +116,7 @@ async fn a_stream_may_end_where_the_first_stripe_could_start() {
 
 #[tokio::test]
 async fn acknowledged_stripes_outlive_the_connection() {
-    let path = LongPath::new(256 << 20, true).await;
+    let path = LongPath::new(256 << 20, STREAM_CREDIT).await;
     let (mut numbers, mut recv) = path.transfer().await;
     let offset = path.stripe(&mut numbers, &mut recv).await;
     numbers.write(offset + MIB).await.unwrap();
@@ -129,7 +129,7 @@ async fn acknowledged_stripes_outlive_the_connection() {
 
 #[tokio::test]
 async fn a_reset_or_a_lost_connection_is_never_taken_for_the_end() {
-    let path = LongPath::new(256 << 20, true).await;
+    let path = LongPath::new(256 << 20, STREAM_CREDIT).await;
     let (mut numbers, mut recv) = path.transfer().await;
     let offset = path.stripe(&mut numbers, &mut recv).await;
     numbers.write(offset + MIB).await.unwrap();
@@ -152,7 +152,7 @@ async fn a_reset_or_a_lost_connection_is_never_taken_for_the_end() {
 
 #[tokio::test]
 async fn a_stalled_reader_bounds_the_writer_and_its_stop_reaches_it() {
-    let path = LongPath::new(16 << 20, true).await;
+    let path = LongPath::new(16 << 20, STREAM_CREDIT).await;
     let (mut numbers, mut recv) = path.transfer().await;
     let offset = path.stripe(&mut numbers, &mut recv).await;
     let stop = async {
@@ -167,14 +167,14 @@ async fn a_stalled_reader_bounds_the_writer_and_its_stop_reaches_it() {
 
 #[tokio::test]
 async fn no_stripes_are_used_without_a_budget_or_with_an_older_peer() {
-    for (budget, peer_stripes) in [(0, true), (256 << 20, false)] {
-        let path = LongPath::new(budget, peer_stripes).await;
+    for (budget, protocol) in [(0, STREAM_CREDIT), (256 << 20, 2)] {
+        let path = LongPath::new(budget, protocol).await;
         let (mut numbers, mut recv) = path.transfer().await;
         let write =
             async { numbers.write(10 * MIB).await.map(|()| numbers.send.finish().unwrap()) };
         assert_eq!(tokio::join!(write, verify(&mut recv, 0, usize::MAX)), (Ok(()), Ok(10 * MIB)));
-        // The server has not opened its control stream.
-        assert_eq!(path.server.connection().stats().frame_tx.stream, 0);
+        let next = path.client.connection().open_uni().await.unwrap();
+        assert_eq!(next.id().index(), 0, "the writer has opened no stream for stripes");
     }
 }
 
@@ -182,12 +182,49 @@ async fn no_stripes_are_used_without_a_budget_or_with_an_older_peer() {
 async fn a_flood_of_announcements_or_garbage_closes_the_connection() {
     let announcement = DataMessage::from(StripeStart { stream: 0, offset: 0 }).to_frame().unwrap();
     for bytes in [announcement.repeat(70_000), vec![0xff; 8]] {
-        let path = LongPath::new(256 << 20, true).await;
+        let path = LongPath::new(256 << 20, STREAM_CREDIT).await;
         let mut control = path.client.connection().open_uni().await.unwrap();
         let _may_be_closed = control.write_chunk(Bytes::from(bytes)).await;
         assert_eq!(
             close_reason(&path.client.connection().closed().await).as_str(),
             "protocol-violation"
         );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn streams_without_a_reader_take_little_memory_and_block_no_other() {
+    let path = LongPath::new(256 << 20, STREAM_CREDIT).await;
+    let data = Bytes::from(vec![0; 2 << 20]);
+    let mut unread = Vec::new();
+    let mut buffered = 0;
+    for _ in 0..30 {
+        let (mut numbers, recv) = path.transfer().await;
+        buffered += numbers.send.write_chunks(&mut [data.clone()]).await.unwrap().bytes;
+        assert!(buffered < 5 << 20, "{buffered}");
+        unread.push((numbers, recv));
+    }
+    let (mut numbers, mut recv) = path.transfer().await;
+    path.stripe(&mut numbers, &mut recv).await;
+
+    let (mut last, _unread) = unread.pop().unwrap();
+    last.send.ignore_credit();
+    tokio::time::timeout(Duration::from_secs(30), last.write(MIB)).await.unwrap().unwrap();
+
+    let (mut numbers, mut recv) = unread.pop().unwrap();
+    recv.stop(7u32.into()).unwrap();
+    let error = numbers.send.write_chunk(data).await.unwrap_err();
+    assert_eq!(error, causeway_transport::WriteError::Stopped(7u32.into()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_idle_stream_returns_its_credit_and_continues_later() {
+    let path = LongPath::new(0, STREAM_CREDIT).await;
+    let (mut numbers, mut recv) = path.transfer().await;
+    tokio::spawn(async move { while recv.read_chunk(usize::MAX).await.unwrap().is_some() {} });
+    for end in [8 * MIB, 16 * MIB] {
+        numbers.write(end).await.unwrap();
+        assert!(path.budget.credited() > 0);
+        until("the credit is returned", || path.budget.credited() == 0).await;
     }
 }

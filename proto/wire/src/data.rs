@@ -44,12 +44,18 @@ pub const LARGE_PACKETS: u16 = 5;
 /// The first protocol version that supports [`TcpResetNotice`].
 pub const RESET_NOTICES: u16 = 6;
 
+/// The first protocol version that supports [`StreamCredit`].
+pub const STREAM_CREDIT: u16 = 7;
+
+/// The limit of a stream before its first [`StreamCredit`], in bytes.
+pub const INITIAL_CREDIT: u64 = 32 << 10;
+
 /// The most services in [`CompressedServices`].
 pub const MAX_COMPRESSED_SERVICES: usize = 64;
 
 /// The version that this release sends in [`DataHello`].
 pub fn own_version() -> VersionInfo {
-    VersionInfo { protocol: RESET_NOTICES, ..VersionInfo::current() }
+    VersionInfo { protocol: STREAM_CREDIT, ..VersionInfo::current() }
 }
 
 /// Identifies the sender, once per connection.
@@ -246,8 +252,8 @@ pub struct LargePacketStripe {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LargePacketEnd;
 
-/// The services whose streams from other clusters should be compressed. If there are any, this is
-/// the last message after each of the server's hellos.
+/// The services whose streams from other clusters should be compressed. If there are any, this
+/// follows each of the server's hellos.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CompressedServices {
     /// The start of each name's SHA-256, because the client may not know all of the names.
@@ -285,6 +291,30 @@ pub struct TcpResetNotice {
 /// The reply to each [`TcpResetNotice`], in the same order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResetConfirmation;
+
+/// How much data the reader of `stream` accepts. Sent on the control stream, once it has read
+/// [`INITIAL_CREDIT`] bytes. Replaces earlier limits, also higher ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StreamCredit {
+    /// The bidirectional QUIC stream.
+    pub stream: u64,
+    /// An offset in its data, including that of its stripes.
+    pub limit: u64,
+    /// The size of the stripes that this reader grants: 64 KiB to 1 MiB.
+    pub stripe_size: u64,
+}
+
+/// The services whose streams need a connection of their own that yields to other traffic. If
+/// there are any, this is the last message after each of the server's hellos.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackgroundServices {
+    /// They are listed like those with compression.
+    pub services: CompressedServices,
+}
+
+/// The client uses this connection for those services. Sent on the control stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackgroundRequest;
 
 messages! {
     /// Messages between sidecars, sent before any application data.
@@ -335,5 +365,11 @@ messages! {
         22 = TcpResetNotice(TcpResetNotice),
         /// Confirms that announcement.
         23 = ResetConfirmation(ResetConfirmation),
+        /// Limits the data of a stream.
+        24 = StreamCredit(StreamCredit),
+        /// Lists the background services.
+        25 = BackgroundServices(BackgroundServices),
+        /// Marks a connection for them.
+        26 = Background(BackgroundRequest),
     }
 }

@@ -16,6 +16,8 @@ pub enum TrafficClass {
     Small,
     /// Services whose recent connections averaged more than 1 MiB.
     Bulk,
+    /// Traffic that yields to all other. Only a server's setting selects it.
+    Background,
 }
 
 /// A moving average of the bytes transferred per connection of one service.

@@ -130,6 +130,8 @@ settings! {
         ///
         /// The compressed sizes can reveal secrets to someone who also controls part of the data.
         pub compression: Vec<ServiceName> = list("SERVICE"),
+        /// A served service whose traffic only uses the spare capacity of a link; repeatable.
+        pub background: Vec<ServiceName> = list("SERVICE"),
         /// Additional CAs (PEM) for fetching the keys of JWT issuers.
         pub issuer_ca_file: Option<PathBuf> = path("FILE"),
         /// istio adds Istio's standard metrics to /metrics.

@@ -19,9 +19,11 @@ pub(crate) fn validate(file: &ConfigSection, config: &SidecarConfig) {
     check_serve(file, &config.serve);
     check_listen(file, config);
     check_served(file, config, "redundancy", &config.redundancy);
-    check_served(file, config, "compression", &config.compression);
-    if config.compression.len() > MAX_COMPRESSED_SERVICES {
-        file.reject("compression", format!("list at most {MAX_COMPRESSED_SERVICES} services"));
+    for (key, names) in [("compression", &config.compression), ("background", &config.background)] {
+        check_served(file, config, key, names);
+        if names.len() > MAX_COMPRESSED_SERVICES {
+            file.reject(key, format!("list at most {MAX_COMPRESSED_SERVICES} services"));
+        }
     }
     check_locality(file, config);
     check_values(file, config);

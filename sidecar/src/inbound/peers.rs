@@ -161,12 +161,18 @@ impl InboundProxy {
         open.inc();
         tracing::debug!(%peer, identity = %peer.identity, "a peer connected");
         let meter = WireMeter::inbound(&self.metrics.traffic);
-        let supervised = pin!(peer.supervise(&self.membership, endpoint, direct, None, meter));
+        let supervised = pin!(async {
+            tokio::select! {
+                end = peer.supervise(&self.membership, endpoint, direct, None, meter) => end,
+                never = peer.probe_silent_client(self.transport.keep_alive) => match never {},
+            }
+        });
         let end = tokio::select! {
             end = poll_when_woken(supervised) => end,
             end = self.accept_streams(peer) => end,
         };
         open.dec();
+        peer.repeat_close(endpoint);
         tracing::debug!(
             %peer, reason = peer.reason(&end).as_str(), cause = close_reason_text(&end),
             "a peer disconnected"

@@ -362,6 +362,10 @@ impl EndpointPicker {
                 None => PeerAccess::Dial(DialPlan::new(chosen, &route.service), class),
             };
         };
+        if peer.is_background(&route.service) {
+            let dial = DialPlan::new(chosen, &route.service);
+            return PeerAccess::Dial(dial, TrafficClass::Background);
+        }
         if class == TrafficClass::Bulk
             && self.balancers.has_gateway()
             && !self.pool.has(chosen.target, class)

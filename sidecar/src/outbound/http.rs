@@ -463,7 +463,7 @@ fn request_log_entry(
 ) -> AccessLogEntry {
     let OutboundAdmission { metrics, drain, .. } = admission;
     let mut access =
-        AccessLogEntry::for_request(TrafficDirection::Outbound, metrics, drain.guard());
+        AccessLogEntry::for_request(TrafficDirection::Outbound, metrics, drain.call_guard());
     access.src = Some(caller);
     access.service = Some((route.service.clone(), route.port.port));
     access

@@ -1,4 +1,4 @@
-//! The pool of outbound peer connections: one per worker and peer, and one more for bulk traffic.
+//! The pool of outbound peer connections: one per worker and peer, and one more per traffic class.
 //!
 //! Concurrent callers share a dial. Closed connections are removed and suspect ones replaced.
 //! Endpoint selection and ejection happen elsewhere.
@@ -163,7 +163,7 @@ impl PeerPool {
     /// Whether an open connection to `target` is suspect.
     pub(crate) fn is_suspect(&self, target: PeerTarget) -> bool {
         let state = self.lock();
-        let mut peers = [TrafficClass::Small, TrafficClass::Bulk]
+        let mut peers = [TrafficClass::Small, TrafficClass::Bulk, TrafficClass::Background]
             .into_iter()
             .filter_map(|class| state.slots.get(&(target, class))?.peer());
         peers.any(|peer| peer.is_open() && !peer.is_usable())
@@ -417,6 +417,7 @@ impl PeerPool {
             never = peer.monitor_liveness(self.connector.keep_alive, overlay) => match never {},
         };
         open.dec();
+        peer.repeat_close(&self.connector.endpoint);
         tracing::debug!(
             endpoint = %peer, reason = peer.reason(&end).as_str(), cause = close_reason_text(&end),
             "disconnected"

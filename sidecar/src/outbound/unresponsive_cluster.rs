@@ -28,8 +28,33 @@ impl ClusterFailover {
         Self { balancers: pool.balancers(), pool, selector }
     }
 
-    /// Dials the picked endpoint. Waits only for the attempt timeout while alternatives remain.
+    /// Dials the picked endpoint, and again if it wants a background connection for the service.
     pub(super) async fn dial(
+        &self,
+        dial: DialPlan,
+        class: TrafficClass,
+        early: EarlyUse,
+        attempt: &EndpointAttempt,
+        route: &OutboundRoute,
+    ) -> Result<Arc<PeerConnection>, OutboundError> {
+        if class != TrafficClass::Background {
+            let peer = self.dial_class(dial.clone(), class, early, attempt, route).await?;
+            if !peer.is_background(&route.service) {
+                return Ok(peer);
+            }
+        }
+        let peer = self
+            .dial_class(dial, TrafficClass::Background, EarlyUse::Never, attempt, route)
+            .await?;
+        // a gateway may have picked another endpoint
+        if peer.is_background(&route.service) {
+            peer.readers.flow_control().request_background();
+        }
+        Ok(peer)
+    }
+
+    /// Waits only for the attempt timeout while alternatives remain.
+    async fn dial_class(
         &self,
         dial: DialPlan,
         class: TrafficClass,

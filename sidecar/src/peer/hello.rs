@@ -14,8 +14,8 @@ use causeway_transport::{
     close_reason, close_reason_text, read_frame,
 };
 use causeway_wire::data::{
-    ClientLocality, CompressedServices, DataHello, DataMessage, EarlyHello, MAX_STREAM_HEADER,
-    WorkloadDescription,
+    BackgroundServices, ClientLocality, CompressedServices, DataHello, DataMessage, EarlyHello,
+    MAX_STREAM_HEADER, WorkloadDescription,
 };
 use causeway_wire::{CloseCode, Message};
 use futures_util::FutureExt;
@@ -38,6 +38,7 @@ pub(crate) struct HelloDetails {
     pub(crate) locality: Option<Arc<Locality>>,
     pub(crate) description: Option<Arc<WorkloadDescription>>,
     pub(crate) compressed: Option<CompressedServices>,
+    pub(crate) background: Option<CompressedServices>,
 }
 
 /// Why the hello exchange failed.
@@ -128,8 +129,8 @@ pub(crate) async fn receive_early(connection: &Connection) -> Option<(EarlyHello
     });
     match message.ok()? {
         DataMessage::EarlyHello(early) => {
-            let compressed = receive_details(&mut recv).await.compressed;
-            Some((early, HelloDetails { compressed, ..HelloDetails::default() }))
+            let HelloDetails { compressed, background, .. } = receive_details(&mut recv).await;
+            Some((early, HelloDetails { compressed, background, ..HelloDetails::default() }))
         }
         _ => None,
     }
@@ -138,7 +139,11 @@ pub(crate) async fn receive_early(connection: &Connection) -> Option<(EarlyHello
 /// Server side: sends the early hello without waiting. Older releases allow no stream for it.
 pub(crate) fn send_early(connection: &Connection, own: &MeshMembership, early: EarlyHello) {
     if let Some(Ok(mut send)) = connection.open_uni().now_or_never() {
-        let messages: Vec<_> = [early.into()].into_iter().chain(compressed_services(own)).collect();
+        let messages: Vec<_> = [early.into()]
+            .into_iter()
+            .chain(compressed_services(own))
+            .chain(background_services(own))
+            .collect();
         // a client without the early hello waits for the reply
         let _ = send_all(&mut send, &messages).now_or_never();
     }
@@ -146,6 +151,11 @@ pub(crate) fn send_early(connection: &Connection, own: &MeshMembership, early: E
 
 fn compressed_services(own: &MeshMembership) -> Option<DataMessage> {
     (!own.compressed.is_empty()).then(|| CompressedServices::new(&own.compressed).into())
+}
+
+fn background_services(own: &MeshMembership) -> Option<DataMessage> {
+    let services = CompressedServices::new(&own.background);
+    (!own.background.is_empty()).then(|| BackgroundServices { services }.into())
 }
 
 /// Server side: receives and validates the client's hello, raises its limits to those of
@@ -173,6 +183,7 @@ pub(crate) async fn respond(
         if theirs.cluster != own.cluster {
             reply.extend(compressed_services(own));
         }
+        reply.extend(background_services(own));
         send_all(&mut send, &reply).await?;
         Ok((theirs, details))
     };
@@ -210,6 +221,10 @@ async fn receive_details(recv: &mut RecvStream) -> HelloDetails {
     }
     if let Ok(DataMessage::CompressedServices(services)) = next {
         details.compressed = Some(services);
+        next = read_frame(recv, MAX_STREAM_HEADER).await;
+    }
+    if let Ok(DataMessage::BackgroundServices(BackgroundServices { services })) = next {
+        details.background = Some(services);
     }
     details
 }

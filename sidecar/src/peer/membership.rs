@@ -31,6 +31,8 @@ pub(crate) struct MeshMembership {
     pub(crate) description: WorkloadDescription,
     /// Its services with compression.
     pub(crate) compressed: Vec<ServiceName>,
+    /// Its services whose traffic yields to other traffic.
+    pub(crate) background: Vec<ServiceName>,
     /// Addresses at which sidecars of the same cluster can reach it directly.
     pub(crate) direct_addrs: Vec<SocketAddr>,
     /// Its certificate.

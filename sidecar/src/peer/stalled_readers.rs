@@ -1,4 +1,4 @@
-//! Keeps stalled stream readers from blocking other streams.
+//! Keeps stalled stream readers from blocking other streams, if the peer is too old for credit.
 //!
 //! Unread data of all streams shares the connection's receive window, so stalled readers could fill
 //! it. They may use half of it. Each further stalled reader widens the window, drawing on a
@@ -24,7 +24,7 @@ pub(crate) struct SpareWindows {
     transport: TransportSettings,
     /// Stream windows for stalled readers.
     left: Arc<Semaphore>,
-    /// For fast transfers.
+    /// For credit and fast transfers.
     pub(crate) bulk: WindowBudget,
 }
 
@@ -35,7 +35,7 @@ impl SpareWindows {
         Self {
             transport: transport.clone(),
             left: Arc::new(Semaphore::new(windows as usize)),
-            bulk: WindowBudget::new(transport.bulk_window),
+            bulk: WindowBudget::new(transport, causeway_runtime::memory::limit()),
         }
     }
 
@@ -65,9 +65,8 @@ pub(crate) struct StalledReaders {
 struct StallGuard<'a>(&'a StalledReaders);
 
 impl StalledReaders {
-    pub(super) fn new(connection: Connection, spare: &SpareWindows, peer_stripes: bool) -> Self {
-        let flow_control =
-            FlowControl::new(connection, &spare.transport, &spare.bulk, peer_stripes);
+    pub(super) fn new(connection: Connection, spare: &SpareWindows, protocol: u16) -> Self {
+        let flow_control = FlowControl::new(connection, &spare.transport, &spare.bulk, protocol);
         Self { flow_control, spare: spare.clone(), stalls: Mutex::default() }
     }
 
@@ -84,6 +83,9 @@ impl StalledReaders {
     /// Poll this while a reader is blocked, and drop it when the reader resumes. Widens the
     /// connection window as needed.
     pub(crate) async fn track_stall(&self) -> Infallible {
+        if self.flow_control.uses_credit() {
+            return pending().await;
+        }
         sleep(STALL_THRESHOLD).await;
         self.change(|count| count.saturating_add(1));
         let _guard = StallGuard(self);
@@ -118,9 +120,7 @@ impl StalledReaders {
         }
         if stalls.windows != before {
             let window = u64::from(self.spare.transport.stream_receive_window);
-            let stalled = u64::from(stalls.windows) * window;
-            // quinn announces credit in eighths of the whole window, so that much must stay free
-            self.flow_control.set_stalled_window(stalled + stalled / 7);
+            self.flow_control.set_stalled_window(u64::from(stalls.windows) * window);
         }
     }
 }

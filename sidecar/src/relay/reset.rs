@@ -34,6 +34,7 @@ pub(super) async fn flush_and_reset_stream(
     RelayContext { meter, readers }: RelayContext<'_>,
 ) {
     let stopped = stream.stop_reading(CloseCode::TcpReset);
+    stream.halves().0.ignore_credit();
     let flushed = tokio::select! {
         end = to_peer.copy(tcp, stream.halves().0, meter) => {
             matches!(end, Ok(()) | Err(RelayEnd::TcpReset))

@@ -195,6 +195,7 @@ impl DataPathBuilder<'_> {
             instance,
             locality: self.control.locality(),
             description: self.config.description(),
+            background: self.config.background.clone(),
             compressed: self.config.compression.clone(),
             direct_addrs: self.direct.clone(),
             svid: self.control.svid(),

@@ -4,7 +4,9 @@ use super::sockets::StartupSockets;
 use crate::outbound::InheritedVipSockets;
 use crate::socket_ownership::SocketOwnership;
 use causeway_control::ControlClient;
+use causeway_model::Defaults;
 use causeway_runtime::{Drain, HandoverListener, HandoverSet, Predecessor, Readiness};
+use sd_notify::NotifyState;
 use std::path::PathBuf;
 
 /// The state needed to acquire and release socket ownership.
@@ -35,7 +37,10 @@ impl SidecarHotRestart {
             () = drain.started() => return self.close(),
         }
         let late = match self.predecessor.take() {
-            Some(process) => process.confirm().await,
+            Some(process) => {
+                become_main_process();
+                process.confirm().await
+            }
             None => Vec::new(),
         };
         // must happen before the first DNS query for such a name
@@ -80,5 +85,17 @@ impl SidecarHotRestart {
     /// unaccepted.
     fn close(&self) {
         self.handover_set.iter().for_each(HandoverSet::clear);
+    }
+}
+
+/// Whether a process that has been replaced may outlast its drain period. systemd allows that.
+pub(super) fn keeps_connections(control: &ControlClient) -> bool {
+    *control.defaults().borrow() >= Defaults::V0_3 || std::env::var_os("NOTIFY_SOCKET").is_some()
+}
+
+/// Tells systemd, if it runs this process. It would stop the unit when the previous one exits.
+fn become_main_process() {
+    if let Err(error) = sd_notify::notify(&[NotifyState::MainPid(std::process::id())]) {
+        tracing::warn!(%error, "cannot tell systemd of the new main process");
     }
 }

@@ -4,11 +4,13 @@ use super::quiescence::InboundQuiescence;
 use crate::served_services::ServedPorts;
 use crate::socket_ownership::SocketOwnership;
 use causeway_control::ControlClient;
+use causeway_model::{Health, ServiceName};
 use causeway_otlp::OtlpExporter;
 use causeway_runtime::logs::flush_access_lines;
 use causeway_runtime::{DrainTrigger, Readiness, TaskFailure, Tasks, Workers};
 use causeway_transport::OverlayEndpoint;
 use causeway_wire::CloseCode;
+use causeway_wire::view::EndpointView;
 use futures_util::future::join_all;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,6 +22,8 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a draining sidecar still accepts streams, until all clients know of the drain and of
 /// the replacement instance.
 const DRAIN_NOTICE_PERIOD: Duration = Duration::from_secs(1);
+/// The part of the grace period that is kept for the calls that are accepted last.
+const LAST_CALLS: Duration = Duration::from_secs(1);
 /// How long tasks may take to stop.
 const TASK_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long the last spans, and then the last access log lines, may take to be written.
@@ -35,6 +39,10 @@ pub(super) struct RunningSidecar {
     pub(super) incoming: DrainTrigger,
     /// Drains outbound traffic.
     pub(super) outgoing: DrainTrigger,
+    /// Whether a load balancer sends it clients, and so must see the drain at once.
+    pub(super) is_ingress: bool,
+    /// The services in its own configuration. The platform drains those that it assigns.
+    pub(super) configured: Vec<ServiceName>,
     /// The served ports.
     pub(super) served: ServedPorts,
     pub(super) ownership: SocketOwnership,
@@ -65,6 +73,54 @@ impl RunningSidecar {
         self.ownership.released().await;
     }
 
+    /// After a takeover, serves the open connections until they end.
+    pub(super) async fn finish_connections(&self) {
+        self.begin_drain(DRAIN_NOTICE_PERIOD).await;
+        self.incoming.drain(Duration::MAX).await;
+        self.outgoing.drain(Duration::MAX).await;
+    }
+
+    /// Tells clients to call other endpoints, and gives them the time `notice` for that.
+    async fn begin_drain(&self, notice: Duration) {
+        self.control.drain();
+        self.incoming.begin();
+        if self.ownership.is_released() {
+            self.outgoing.begin();
+        }
+        if !self.served.borrow().is_empty() {
+            sleep(notice).await;
+        }
+    }
+
+    /// Waits for a moment without calls in the `directions`, for at most `limit`. Refusing new
+    /// calls while a long one delays the exit would be an outage.
+    async fn serve_while_busy(&self, directions: &[&DrainTrigger], limit: Duration) {
+        if self.is_ingress {
+            return;
+        }
+        tokio::select! {
+            _ = join_all(directions.iter().map(|drain| drain.wait_between_calls())) => {}
+            () = self.taken_over() => {}
+            () = sleep(limit) => {}
+        }
+    }
+
+    /// Resolves when each configured service has another healthy endpoint.
+    async fn wait_for_other_endpoints(&self) {
+        let own = self.control.workload();
+        let is_other = |one: &EndpointView| one.instance != own && one.health == Health::Healthy;
+        for service in &self.configured {
+            let subscription = self.control.subscribe(service);
+            let mut view = subscription.receiver();
+            let found = view.wait_for(|view| {
+                let offers = view.iter().flat_map(|view| &view.offers);
+                offers.flat_map(|offer| &offer.endpoints).any(is_other)
+            });
+            // cannot fail while the subscription exists
+            let _ = found.await;
+        }
+    }
+
     /// Drains and stops the sidecar, within `grace` plus about nine seconds.
     ///
     /// Stops accepting streams once clients know of the drain, and gives open ones `grace` to
@@ -72,18 +128,18 @@ impl RunningSidecar {
     /// deregisters.
     pub(super) async fn shutdown(self, grace: Duration) {
         self.readiness.fail("draining", "the sidecar is shutting down");
-        self.control.drain();
-        self.incoming.begin();
-        if self.ownership.is_released() {
-            self.outgoing.begin();
-        }
         let until = Instant::now() + grace;
-        let serves = !self.served.borrow().is_empty();
-        if serves {
-            sleep(DRAIN_NOTICE_PERIOD.min(grace)).await;
-        }
         let left = || until.saturating_duration_since(Instant::now());
+        let both = [&self.incoming, &self.outgoing];
+        tokio::select! {
+            biased;
+            () = self.serve_while_busy(&both, grace.saturating_sub(LAST_CALLS)) => {}
+            () = self.wait_for_other_endpoints() => {}
+        }
+        let serves = !self.served.borrow().is_empty();
+        self.begin_drain(DRAIN_NOTICE_PERIOD.min(left())).await;
         let incoming = self.incoming.drain(left()).await;
+        self.serve_while_busy(&[&self.outgoing], left().saturating_sub(LAST_CALLS)).await;
         let outgoing = self.outgoing.drain(left()).await;
         if !(incoming.finished && outgoing.finished) {
             tracing::warn!(

@@ -235,6 +235,7 @@ impl Setup<'_> {
             instance,
             locality: self.cluster.facts.locality.clone(),
             description: config.description(),
+            background: config.background.clone(),
             compressed: config.compression.clone(),
             direct_addrs: self.direct.then(|| overlay.local_addr()).into_iter().collect(),
             svid: svid.clone(),

@@ -86,3 +86,17 @@ async fn a_short_stall_replaces_no_connection() {
     pair.server.ended(Inbound, "done", 2).await;
     assert_eq!(pair.client.endpoint.open_connections(), 1);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_close_that_an_outage_has_lost_is_repeated() {
+    let pair = pair(echo(b"=").await).await;
+    let mut tcp = TcpStream::connect(pair.listen).await.unwrap();
+    assert_eq!(read_one(&mut tcp).await, b'=');
+    pair.forwarder.cut(true);
+    let bundle = pair.cluster.bundle(&[pair.cluster.id("web")]);
+    pair.server.bundles().replace_all(vec![bundle]).unwrap();
+    until("the server forgets the connection", || pair.server.endpoint.open_connections() == 0)
+        .await;
+    pair.forwarder.cut(false);
+    pair.client.ended(Outbound, "revoked", 1).await;
+}

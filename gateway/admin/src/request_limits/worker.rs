@@ -2,12 +2,12 @@
 
 use super::pool::{RequestPool, RequestSlot};
 use crate::error::ApiError;
-use crate::malloc_trim::trim;
 use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use causeway_model::ReasonCode;
 use causeway_runtime::logs::{current_span, enter_span};
+use causeway_runtime::memory::trim;
 use futures_util::{StreamExt, stream};
 use serde::Serialize;
 use std::sync::Arc;

@@ -1,59 +1,43 @@
 //! Tells loss caused by congestion from the random loss of a path.
 //!
-//! Random loss is steady, while congestion loss comes and goes with the window. The lowest loss of
-//! the recent intervals is therefore taken as the path's own.
+//! One of many senders cannot see whether steady loss is congestion. So, as in BBRv3
+//! (draft-ietf-ccwg-bbr, `LossThresh`), loss above a fixed rate always counts. A leaky bucket
+//! measures that rate, because one round of a small window has too few packets.
 
-/// An interval is at least one round with this many packets.
-const MIN_INTERVAL_PACKETS: u64 = 200;
-/// Loss above twice the path's own plus this is congestion, in thousandths.
-const TOLERATED: u64 = 30;
-/// The path's own loss before it has been measured, in thousandths.
-const INITIAL_BASELINE: u16 = 35;
+/// The tolerated loss, in percent of the delivered bytes.
+const TOLERATED_PERCENT: u64 = 4;
+/// The bucket holds this many packets, or this percentage of the window if that is more.
+const BURST_PACKETS: u64 = 8;
+const BURST_PERCENT: u64 = 3;
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct LossFilter {
-    /// The loss of recent intervals in thousandths, the newest last. They span a probing cycle.
-    recent: [u16; 8],
+    /// The lost bytes beyond the tolerated rate.
+    excess: u64,
+    /// The bytes of about the last eight rounds.
     delivered: u64,
     lost: u64,
-    /// Bytes lost in this interval since the window was last reduced.
-    unanswered: u64,
 }
 
 impl LossFilter {
-    pub(super) fn new() -> Self {
-        let mut recent = [1000; 8];
-        recent[0] = INITIAL_BASELINE;
-        Self { recent, delivered: 0, lost: 0, unanswered: 0 }
+    pub(super) fn on_delivered(&mut self, bytes: u64) {
+        self.excess = self.excess.saturating_sub(bytes * TOLERATED_PERCENT / 100);
     }
 
-    /// Records lost bytes, and returns whether they indicate congestion at this `window`. Stale
-    /// losses are of packets sent before the last reduction.
-    pub(super) fn on_loss(&mut self, bytes: u64, is_stale: bool, window: u64, mtu: u64) -> bool {
-        self.lost += bytes;
-        if is_stale {
-            return false;
-        }
-        self.unanswered += bytes;
-        let baseline = self.recent.iter().min().map_or(0, |least| u64::from(*least));
-        let interval = window.max(MIN_INTERVAL_PACKETS * mtu).max(self.delivered);
-        let is_congested = self.unanswered > interval * (2 * baseline + TOLERATED) / 1000;
-        if is_congested {
-            self.unanswered = 0;
-        }
-        is_congested
+    pub(super) fn end_round(&mut self, delivered: u64, lost: u64) {
+        self.delivered = self.delivered * 7 / 8 + delivered;
+        self.lost = self.lost * 7 / 8 + lost;
     }
 
-    /// Records the end of a round that delivered `bytes`.
-    pub(super) fn end_round(&mut self, bytes: u64, mtu: u64) {
-        self.delivered += bytes;
-        let total = self.delivered + self.lost;
-        if total >= MIN_INTERVAL_PACKETS * mtu {
-            self.recent.rotate_left(1);
-            self.recent[7] = u16::try_from(self.lost * 1000 / total).unwrap_or(1000);
-            self.delivered = 0;
-            self.lost = 0;
-            self.unanswered = 0;
-        }
+    /// Whether loss is above half of the tolerated rate, as when other senders fill the path too.
+    pub(super) fn is_elevated(&self) -> bool {
+        self.lost > self.delivered * TOLERATED_PERCENT / 200
+    }
+
+    /// Records lost bytes, and returns whether they indicate congestion at this `window`.
+    pub(super) fn on_loss(&mut self, bytes: u64, window: u64, mtu: u64) -> bool {
+        let capacity = (BURST_PACKETS * mtu).max(window * BURST_PERCENT / 100);
+        self.excess = capacity.min(self.excess + bytes);
+        self.excess == capacity
     }
 }

@@ -6,6 +6,7 @@
 //!
 //! Time is divided into rounds. A round ends when a packet sent in it is acknowledged.
 
+use super::background::BackgroundWindow;
 use super::loss_filter::LossFilter;
 use crate::udp::MAX_DATAGRAM;
 use std::time::{Duration, Instant};
@@ -16,9 +17,13 @@ mod tests;
 /// The window of a new connection in bytes, enough for most requests and responses.
 pub(super) const INITIAL_WINDOW: u64 = 240_000;
 /// The smallest window without congestion, in bytes. Delayed ACKs would stall a smaller one.
-const MIN_WINDOW: u64 = 46_000;
-/// The smallest window under congestion, in packets.
-const MIN_CONGESTED_PACKETS: u64 = 4;
+pub(super) const MIN_WINDOW: u64 = 46_000;
+/// The smallest window under congestion, in packets. quinn sends one less.
+const MIN_CONGESTED_PACKETS: u64 = 2;
+/// The same while a past stall keeps the smoothed RTT above this. quinn spreads the window over
+/// that time, and needs dozens of ACKs to correct it.
+const STALL_RTT: Duration = Duration::from_millis(400);
+const PACKETS_AFTER_STALL: u64 = 64;
 /// With large packets, the window is at most this size or this rate. They are sent so fast that a
 /// startup would overflow the receiver's socket buffer, and that loss would end their use.
 const LARGE_PACKET_WINDOW: u64 = 2 << 20;
@@ -95,6 +100,7 @@ pub(super) struct CongestionModel {
     ceiling: u64,
     reduced_at: Instant,
     loss: LossFilter,
+    background: Option<BackgroundWindow>,
     /// The highest delivery rates of the previous and the current period, in bytes per second.
     bandwidths: [u64; 2],
     period_rounds: u32,
@@ -103,6 +109,10 @@ pub(super) struct CongestionModel {
     former_at: Instant,
     min_rtt: Duration,
     min_rtt_at: Instant,
+    /// quinn's estimate, which excludes the time for which the peer has delayed its ACKs.
+    pub(super) smoothed_rtt: Duration,
+    /// The smallest window, in packets.
+    min_packets: u64,
     round: CongestionRound,
     previous: CongestionRound,
     /// When the newest acknowledged packet was sent.
@@ -117,13 +127,16 @@ impl CongestionModel {
             target: INITIAL_WINDOW,
             ceiling: u64::MAX,
             reduced_at: now,
-            loss: LossFilter::new(),
+            loss: LossFilter::default(),
+            background: None,
             bandwidths: [0; 2],
             period_rounds: 0,
             former_bandwidth: 0,
             former_at: now,
             min_rtt: Duration::MAX,
             min_rtt_at: now,
+            smoothed_rtt: Duration::MAX,
+            min_packets: MIN_CONGESTED_PACKETS,
             round: CongestionRound::new(now),
             previous: CongestionRound { app_limited: true, ..CongestionRound::new(now) },
             newest_acked: now,
@@ -134,7 +147,9 @@ impl CongestionModel {
     pub(super) fn window(&self) -> u64 {
         // on a short path, the hosts' scheduling matters more than the bandwidth-delay product
         let least = if self.min_rtt < HOST_DELAY { INITIAL_WINDOW } else { MIN_WINDOW };
-        let window = self.target.max(least).min(self.ceiling).max(MIN_CONGESTED_PACKETS * self.mtu);
+        let most = self.background.as_ref().map_or(u64::MAX, |background| background.bytes);
+        let window =
+            self.target.max(least).min(self.ceiling).min(most).max(self.min_packets * self.mtu);
         if self.mtu <= MAX_DATAGRAM.into() {
             return window;
         }
@@ -154,6 +169,11 @@ impl CongestionModel {
         (self.min_rtt != Duration::MAX).then_some(self.min_rtt)
     }
 
+    /// Yields to other traffic from now on.
+    pub(super) fn set_background(&mut self, now: Instant) {
+        self.background.get_or_insert_with(|| BackgroundWindow::new(now, self.min_rtt, self.mtu));
+    }
+
     /// Continues the startup from `window` bytes, if that is more.
     pub(super) fn seed(&mut self, window: u64) {
         if matches!(self.phase, CongestionPhase::Startup { .. }) {
@@ -163,8 +183,11 @@ impl CongestionModel {
 
     pub(super) fn on_ack(&mut self, now: Instant, sent: Instant, bytes: u64, app_limited: bool) {
         let rtt = now.saturating_duration_since(sent);
+        let has_stalled = (STALL_RTT.max(rtt * 4)..Duration::MAX).contains(&self.smoothed_rtt);
+        self.min_packets = if has_stalled { PACKETS_AFTER_STALL } else { MIN_CONGESTED_PACKETS };
         self.newest_acked = self.newest_acked.max(sent);
         self.round.delivered += bytes;
+        self.loss.on_delivered(bytes);
         self.round.min_rtt = self.round.min_rtt.min(rtt);
         self.round.rtt_sum = self.round.rtt_sum.saturating_add(rtt);
         self.round.packets = self.round.packets.saturating_add(1);
@@ -200,7 +223,11 @@ impl CongestionModel {
         let rate = u128::from(round.delivered) * 1_000_000 / interval.as_micros();
         self.record_rate(u64::try_from(rate).unwrap_or(u64::MAX >> 8), round.app_limited);
         self.update_former_bandwidth(now);
-        self.loss.end_round(round.delivered, self.mtu);
+        self.loss.end_round(round.delivered, round.lost);
+        if let Some(background) = &mut self.background {
+            let rtt = round.min_rtt.min(self.smoothed_rtt);
+            background.end_round(now, rtt, round.delivered, round.lost, self.mtu);
+        }
         let recent_rtt = round.min_rtt.min(self.previous.min_rtt);
         self.previous = round;
         self.advance(now, before, recent_rtt);
@@ -212,23 +239,25 @@ impl CongestionModel {
         let is_stale = sent < self.reduced_at;
         let window = self.window();
         self.round.lost += bytes;
-        let is_marked = bytes == 0 && !is_stale;
-        if !self.loss.on_loss(bytes, is_stale, window, self.mtu) && !is_marked {
+        let is_congested = bytes == 0 || self.loss.on_loss(bytes, window, self.mtu);
+        if is_stale || !is_congested {
             return;
         }
-        if matches!(self.phase, CongestionPhase::Startup { .. }) && self.previous.app_limited {
+        let is_starting = matches!(self.phase, CongestionPhase::Startup { .. });
+        if is_starting && self.previous.app_limited && self.target == window && window > MIN_WINDOW
+        {
             // the bandwidth has not been measured yet
             self.target = window * 7 / 10;
             self.reduced_at = now;
         } else {
             // a first loss is usually that of a probe, so it only removes the queue
-            let is_first = self.ceiling > self.target && self.min_rtt != Duration::MAX;
+            let is_first = self.ceiling > window && self.min_rtt != Duration::MAX;
             let kept = if is_first {
                 bytes_in(self.bandwidth(), self.min_rtt) * 19 / 20
             } else {
                 self.previous.delivered.min(window * 7 / 8)
             };
-            self.ceiling = (window * 7 / 10).max(kept);
+            self.ceiling = (window * 7 / 10).max(kept).min(window);
             self.reduced_at = now;
             self.phase = match self.phase {
                 CongestionPhase::Startup { .. } => CongestionPhase::Cruise { rounds_left: 1 },
@@ -240,7 +269,7 @@ impl CongestionModel {
         }
     }
 
-    fn bandwidth(&self) -> u64 {
+    pub(super) fn bandwidth(&self) -> u64 {
         self.bandwidths[0].max(self.bandwidths[1])
     }
 
@@ -323,7 +352,11 @@ impl CongestionModel {
             CongestionPhase::ProbeRtt => unqueued / 2,
         };
         match next {
-            CongestionPhase::Startup { .. } => self.ceiling = u64::MAX,
+            // only an additive increase converges to equal shares
+            CongestionPhase::Probe { .. } if self.loss.is_elevated() => {
+                self.ceiling = self.ceiling.saturating_add(self.mtu);
+            }
+            CongestionPhase::Startup { .. } => self.ceiling = self.ceiling.saturating_mul(2),
             CongestionPhase::Probe { rounds_left: 1, successes, .. } => {
                 let step = self.ceiling / if successes > 1 { 2 } else { 8 };
                 self.ceiling = self.ceiling.saturating_add(step + self.mtu);
@@ -354,6 +387,8 @@ impl CongestionModel {
                 Probe { rounds_left: 0, before, successes }
             }
             Probe { before, successes: 0, .. } if has_grown(before) => probe(1),
+            // a higher rate may only mean that others have backed off
+            Probe { .. } if self.ceiling <= self.window() && self.loss.is_elevated() => probe(0),
             // a queue would end the startup at once
             Probe { before, .. } if has_grown(before) && self.is_recovering() => probe(2),
             Probe { before, .. } if has_grown(before) => Startup { flat_rounds: 1 },

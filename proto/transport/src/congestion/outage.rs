@@ -16,6 +16,7 @@ const FIRST_PERIOD: Duration = Duration::from_millis(300);
 const PERIODS: Backoff = Backoff::new(FIRST_PERIOD, Duration::MAX).with_factor(4);
 /// A smaller transmit may be only an ACK, which the window does not limit.
 const MIN_DATA_BYTES: u64 = 1000;
+const CONGESTED_PACKETS_PER_SECOND: u64 = 8;
 
 #[derive(Clone, Debug)]
 pub(super) struct OutageAllowance {
@@ -41,6 +42,12 @@ impl OutageAllowance {
         }
         let millis = u64::try_from(silence.as_millis()).unwrap_or(u64::MAX >> 16);
         (millis.min(300) / 5 + millis / 50) * mtu
+    }
+
+    /// The same on a congested path, where a small window has long gaps between its ACKs.
+    pub(super) fn bytes_if_congested(&self, now: Instant, mtu: u64) -> u64 {
+        let silence = now.saturating_duration_since(self.last_ack);
+        self.bytes(now, mtu).min(silence.as_secs() * CONGESTED_PACKETS_PER_SECOND * mtu)
     }
 
     fn is_paused(&self, now: Instant, mtu: u64) -> bool {

@@ -1,13 +1,18 @@
 //! The memory that a process may add to the windows of all its connections.
 
+use crate::settings::TransportSettings;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-/// One budget for sending and one for receiving. Clones share them.
+/// Each of the three parts of the budget is at most the memory limit divided by this.
+const LIMIT_DIVISOR: u64 = 6;
+
+/// The budget for the credit of streams, and for sending and receiving stripes. Clones share it.
 #[derive(Clone, Debug)]
 pub struct WindowBudget {
+    credit: Arc<WindowPool>,
     send: Arc<WindowPool>,
     receive: Arc<WindowPool>,
 }
@@ -26,14 +31,23 @@ pub(super) struct WindowReservation {
 }
 
 impl WindowBudget {
-    /// Allows `bytes` in each direction.
-    pub fn new(bytes: u32) -> Self {
-        let pool = || Arc::new(WindowPool { total: bytes.into(), used: Gauge::default() });
-        Self { send: pool(), receive: pool() }
+    /// Allows what `settings` do, or less if the process has a `memory_limit` in bytes.
+    pub fn new(settings: &TransportSettings, memory_limit: Option<u64>) -> Self {
+        let most = memory_limit.unwrap_or(u64::MAX) / LIMIT_DIVISOR;
+        let pool = |bytes: u32| {
+            Arc::new(WindowPool { total: most.min(bytes.into()), used: Gauge::default() })
+        };
+        Self {
+            credit: pool(settings.stalled_receive_window.max(settings.connection_receive_window)),
+            send: pool(settings.bulk_window),
+            receive: pool(settings.bulk_window),
+        }
     }
 
-    /// Adds the use of both budgets to `registry`.
+    /// Adds the use of the budget to `registry`.
     pub fn register(&self, registry: &mut Registry) {
+        let help = "Bytes of stream windows in use to receive";
+        registry.register("overlay_stream_window_bytes", help, self.credit.used.clone());
         for (direction, pool) in [("send", &self.send), ("receive", &self.receive)] {
             let help = format!("Bytes of the bulk window in use to {direction}");
             registry.register(
@@ -52,6 +66,15 @@ impl WindowBudget {
     /// The bytes reserved for receiving.
     pub fn receiving(&self) -> u64 {
         self.receive.used.get()
+    }
+
+    /// The bytes reserved for credit.
+    pub fn credited(&self) -> u64 {
+        self.credit.used.get()
+    }
+
+    pub(super) fn for_credit(&self) -> WindowReservation {
+        WindowReservation { pool: Arc::clone(&self.credit), bytes: 0 }
     }
 
     pub(super) fn for_sending(&self) -> WindowReservation {
@@ -107,7 +130,7 @@ mod tests {
 
     #[test]
     fn reservations_converge_to_equal_shares_within_the_budget() {
-        let budget = WindowBudget::new(1000);
+        let budget = WindowBudget::new(&TransportSettings::default(), Some(6000));
         let mut all = [(); 4].map(|()| budget.for_receiving());
         for _ in 0..10 {
             for reservation in &mut all {

@@ -3,13 +3,13 @@
 //! Each side opens its control stream before its first stripe. It announces stripes there in the
 //! order in which it opens them, so stripes need no header.
 
-use super::{FlowControl, LargePackets};
+use super::{FlowControl, LargePackets, MIN_STRIPE, STRIPE};
 use crate::connection::close;
 use crate::error::FrameError;
 use crate::frames::read_frame;
 use causeway_wire::data::{
-    DataMessage, LargePacketStripe, MAX_STREAM_HEADER, RedundancyRequest, ResetConfirmation,
-    StripeEnd, StripeStart,
+    BackgroundRequest, DataMessage, LargePacketStripe, MAX_STREAM_HEADER, RedundancyRequest,
+    ResetConfirmation, StripeEnd, StripeStart,
 };
 use causeway_wire::{CloseCode, Message};
 use quinn::{Connection, ConnectionError, SendStream};
@@ -50,6 +50,7 @@ impl FlowControl {
         state.stripe_connections.close();
         state.resets.close();
         state.outbound.clear();
+        state.credits.wake_all();
         state.inbound.values_mut().for_each(super::InboundTransfer::wake);
     }
 
@@ -57,6 +58,13 @@ impl FlowControl {
     pub fn request_redundancy(&self) {
         if self.congestion.enable_redundancy() && self.peer_stripes {
             self.send(&mut self.lock(), RedundancyRequest);
+        }
+    }
+
+    /// Makes both sides yield to other traffic. The peer must have listed background services.
+    pub fn request_background(&self) {
+        if self.congestion.set_background() {
+            self.send(&mut self.lock(), BackgroundRequest);
         }
     }
 
@@ -123,6 +131,10 @@ impl FlowControl {
     ) -> Result<(), &'static str> {
         let state = &mut *self.lock();
         match *message {
+            DataMessage::StreamCredit(credit) => {
+                state.peer_stripe_size = credit.stripe_size.clamp(MIN_STRIPE, STRIPE);
+                state.credits.set_limit(credit.stream, credit.limit);
+            }
             DataMessage::StripeGrant(grant) => {
                 if state.on_grant(&grant) {
                     // the control stream must be open before the first stripe
@@ -160,6 +172,7 @@ impl FlowControl {
                 self.send(state, ResetConfirmation);
             }
             DataMessage::ResetConfirmation(_) => state.resets.on_confirmation(),
+            DataMessage::Background(_) => _ = self.congestion.set_background(),
             DataMessage::Redundancy(_) => _ = self.congestion.enable_redundancy(),
             DataMessage::LargePacketRequest(_) => self.demand.requested.notify_one(),
             DataMessage::LargePacketEnd(_) => state.stripe_connections.on_end(),

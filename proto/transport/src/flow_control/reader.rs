@@ -2,7 +2,7 @@
 
 use super::budget::WindowReservation;
 use super::demand::WindowDemand;
-use super::{FIRST_STRIPE_ALIGNMENT, FREE_STRIPES, FlowControl, STRIPE, STRIPING_THRESHOLD};
+use super::{FIRST_STRIPE_ALIGNMENT, FREE_STRIPES, FlowControl, STRIPING_THRESHOLD};
 use crate::connection::close;
 use causeway_wire::CloseCode;
 use causeway_wire::data::{DataMessage, StripeClose, StripeGrant};
@@ -15,8 +15,6 @@ use std::time::{Duration, Instant};
 /// A reader gets only the first half of the budget until it has read this many bytes. Socket
 /// buffers take several MiB at once, so every slow reader starts like a fast one.
 const PROVEN_BYTES: u64 = 16 << 20;
-/// A transfer returns its window after this time without progress, or four round trips.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The clock is read after this many bytes.
 const SAMPLE_BYTES: u64 = 64 << 10;
 
@@ -35,6 +33,7 @@ pub(super) struct InboundTransfer {
     highest_limit: u64,
     /// How many stripes may be unread.
     window: u64,
+    stripe_size: u64,
     /// The writer announces no more stripes.
     has_ended: bool,
     reservation: WindowReservation,
@@ -89,9 +88,9 @@ impl InboundTransfer {
         &mut self,
         stream: u64,
         now: Instant,
-        rtt: Duration,
+        timeout: Duration,
     ) -> Option<DataMessage> {
-        let is_idle = now.saturating_duration_since(self.progress_at) > IDLE_TIMEOUT.max(rtt * 4);
+        let is_idle = now.saturating_duration_since(self.progress_at) > timeout;
         (is_idle && self.window > FREE_STRIPES).then(|| {
             self.window = FREE_STRIPES;
             self.grant(stream).into()
@@ -111,7 +110,7 @@ impl InboundTransfer {
     /// Reserves the window, or the unread stripes if a smaller window has not taken effect yet.
     fn reserve(&mut self) {
         let stripes = self.window.max(self.announced.saturating_sub(self.read));
-        self.reservation.set((stripes - FREE_STRIPES) * STRIPE);
+        self.reservation.set((stripes - FREE_STRIPES) * self.stripe_size);
     }
 }
 
@@ -276,7 +275,7 @@ impl StripeReader {
         let state = &mut *flow_control.lock();
         let has_large_packets = state.stripe_connections.receiving.is_some();
         let sample = if has_large_packets { sample } else { sample.min(self.peak_arrival) };
-        let wanted = self.demand.update(sample).div_ceil(STRIPE);
+        let wanted = self.demand.update(sample).div_ceil(flow_control.stripe_size);
         let needs_stripes = self.is_granted || has_large_packets || wanted > FREE_STRIPES;
         if !flow_control.peer_stripes || !needs_stripes {
             return;
@@ -289,6 +288,7 @@ impl StripeReader {
             read: 0,
             highest_limit: 0,
             window: FREE_STRIPES,
+            stripe_size: flow_control.stripe_size,
             has_ended: false,
             reservation: flow_control.budget.for_receiving(),
             progress_at: now,
@@ -301,7 +301,7 @@ impl StripeReader {
         } else {
             reservation.fair_share()
         };
-        let window = wanted.clamp(FREE_STRIPES, FREE_STRIPES + share / STRIPE);
+        let window = wanted.clamp(FREE_STRIPES, FREE_STRIPES + share / transfer.stripe_size);
         let is_first = has_large_packets && transfer.highest_limit == 0;
         if (is_first || window != transfer.window) && !transfer.has_ended {
             transfer.window = window;

@@ -5,7 +5,7 @@ use super::stripe_sender::{SharedStripe, StripeSender};
 use super::{FIRST_STRIPE_ALIGNMENT, FREE_STRIPES, FlowControl, FlowControlState, STRIPE, varint};
 use bytes::{Buf, Bytes};
 use causeway_wire::data::{LargePacketStripe, StripeEnd, StripeGrant, StripeStart};
-use quinn::{ConnectionError, SendStream, StoppedError, StreamId, VarInt, WriteError};
+use quinn::{ConnectionError, SendStream, StoppedError, VarInt, WriteError};
 use quinn_proto::Written;
 use std::collections::VecDeque;
 use std::fmt;
@@ -18,10 +18,11 @@ use tokio::sync::watch;
 
 /// How long a finished transfer waits for the reader's confirmation.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(60);
-/// The priority of a stream after its first MiB, below that of short and interactive ones.
-const BULK_PRIORITY: i32 = -1;
-/// Paths below this RTT are taken to be so fast that waiting for other transfers' turns is brief.
+/// The priority of a stream that is long or has waited for credit, below that of the others.
+pub(super) const BULK_PRIORITY: i32 = -1;
+/// Below this RTT and above these bytes per second, waiting for other transfers' turns is brief.
 const SHORT_PATH_RTT: Duration = Duration::from_millis(1);
+const FAST_PATH_RATE: u64 = 50_000_000;
 /// Smaller writes gain nothing from large packets, and keep their priority and redundancy.
 const MIN_BULK_WRITE: usize = 8 << 10;
 
@@ -74,9 +75,10 @@ impl FlowControlState {
     pub(super) fn on_grant(&mut self, grant: &StripeGrant) -> bool {
         let Some(transfer) = self.outbound.get_mut(&grant.stream) else { return false };
         let wanted = u64::from(grant.window).saturating_sub(FREE_STRIPES);
-        transfer.reservation.resize(wanted * STRIPE);
+        transfer.reservation.resize(wanted * self.peer_stripe_size);
         transfer.read = grant.read;
-        transfer.limit = grant.read.saturating_add(FREE_STRIPES + transfer.reserved() / STRIPE);
+        transfer.limit =
+            grant.read.saturating_add(FREE_STRIPES + transfer.reserved() / self.peer_stripe_size);
         transfer.wake();
         true
     }
@@ -100,7 +102,7 @@ pub(crate) struct StripeWriter {
     opening: Option<BoxedResult<SendStream, ConnectionError>>,
     position: i32,
     /// Whether a write had to wait during the current MiB. An interactive stream does not.
-    was_blocked: bool,
+    pub(crate) was_blocked: bool,
     /// The data up to this offset may use large packets.
     bulk_until: u64,
     stopped: watch::Receiver<Option<VarInt>>,
@@ -108,8 +110,10 @@ pub(crate) struct StripeWriter {
 }
 
 impl StripeWriter {
-    pub(crate) fn new(flow_control: &Arc<FlowControl>, id: StreamId) -> Self {
-        let stream = u64::from(id);
+    pub(crate) fn new(flow_control: &Arc<FlowControl>, main: &SendStream) -> Self {
+        // fails only if the stream is closed
+        let _ = main.set_priority(BULK_PRIORITY);
+        let stream = u64::from(main.id());
         let (stop, stopped) = watch::channel(None);
         let reservation = flow_control.budget.for_sending();
         let transfer = OutboundTransfer {
@@ -152,7 +156,8 @@ impl StripeWriter {
             WriteError::ConnectionLost(error) => self.flow_control.loss_cause(error).into(),
             other => other,
         })?;
-        if offset < self.bulk_until {
+        // large packets have their own congestion control
+        if offset < self.bulk_until && !self.flow_control.congestion.is_background() {
             self.flow_control.demand.count(written.bytes as u64);
         }
         Poll::Ready(Ok(written))
@@ -192,7 +197,10 @@ impl StripeWriter {
                 ready!(self.poll_open(cx, offset))?;
             }
             let write = |stripe: &mut SendStream, cx: &mut Context<'_>| {
-                let written = ready!(poll_write_at_most(stripe, cx, chunks, self.room))?;
+                let written = ready!(poll_write_at_most(chunks, self.room, |part| pin!(
+                    stripe.write_chunks(part)
+                )
+                .poll(cx)))?;
                 self.room -= written.bytes as u64;
                 if self.room == 0 {
                     let _ = stripe.finish();
@@ -215,7 +223,8 @@ impl StripeWriter {
         room: u64,
         chunks: &mut [Bytes],
     ) -> Poll<Result<Written, WriteError>> {
-        let polled = poll_write_at_most(main, cx, chunks, room);
+        let polled =
+            poll_write_at_most(chunks, room, |part| pin!(main.write_chunks(part)).poll(cx));
         self.was_blocked |= polled.is_pending();
         let written = ready!(polled)?;
         self.flow_control.count_written(written.bytes);
@@ -230,12 +239,14 @@ impl StripeWriter {
     /// The position in the send order for the next MiB of a transfer without stripes.
     fn main_position(&mut self) -> i32 {
         let state = &mut *self.flow_control.lock();
-        let is_short_path = self.flow_control.congestion.min_rtt() < SHORT_PATH_RTT;
+        let congestion = &self.flow_control.congestion;
+        let is_fast_path =
+            congestion.min_rtt() < SHORT_PATH_RTT && congestion.bandwidth() > FAST_PATH_RATE;
         if !std::mem::take(&mut self.was_blocked) {
             0
         } else if state.outbound.values().any(|transfer| transfer.limit > 0) {
             next_position(self.position, state)
-        } else if is_short_path {
+        } else if is_fast_path {
             // Take turns by the MiB. Alternating packets would split each batch into many small
             // writes at the receiver.
             state.virtual_time = next_position(0, state);
@@ -287,7 +298,7 @@ impl StripeWriter {
         stripe.with(|stripe| stripe.set_priority(BULK_PRIORITY - self.position));
         self.unread.push_back((stripe, self.position));
         self.opened += 1;
-        self.room = STRIPE;
+        self.room = state.peer_stripe_size;
         Poll::Ready(Ok(()))
     }
 
@@ -366,20 +377,19 @@ fn next_position(previous: i32, state: &FlowControlState) -> i32 {
 }
 
 /// Writes up to `most` bytes of `chunks`, and removes them.
-fn poll_write_at_most(
-    stream: &mut SendStream,
-    cx: &mut Context<'_>,
+pub(crate) fn poll_write_at_most(
     chunks: &mut [Bytes],
     most: u64,
+    write: impl FnOnce(&mut [Bytes]) -> Poll<Result<Written, WriteError>>,
 ) -> Poll<Result<Written, WriteError>> {
     let mut left = usize::try_from(most).unwrap_or(usize::MAX);
     let fits = |chunk: &&Bytes| left.checked_sub(chunk.len()).map(|rest| left = rest).is_some();
     let whole = chunks.iter().take_while(fits).count();
     if whole > 0 {
-        return pin!(stream.write_chunks(&mut chunks[..whole])).poll(cx);
+        return write(&mut chunks[..whole]);
     }
     let mut part = chunks[0].slice(..left);
-    let written = ready!(pin!(stream.write_chunks(from_mut(&mut part))).poll(cx))?;
+    let written = ready!(write(from_mut(&mut part)))?;
     chunks[0].advance(written.bytes);
     Poll::Ready(Ok(Written { bytes: written.bytes, chunks: 0 }))
 }

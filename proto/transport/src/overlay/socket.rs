@@ -156,6 +156,9 @@ impl Inner {
         let datagrams = contents.len().div_ceil(size) as u64;
         let table = self.table.load();
         let mark = take_mark();
+        if let Some(close) = &mark.close {
+            close.store(Some(Arc::new(contents.to_vec())));
+        }
         let routed =
             dcid(contents).map(|id| Cid(*id)).and_then(|id| Some((id, table.select_hop(&id)?)));
         let Some((id, hop)) = routed else {

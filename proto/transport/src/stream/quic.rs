@@ -36,6 +36,16 @@ impl QuicSend {
         self.striped.main.id()
     }
 
+    pub(super) fn room(&self) -> u64 {
+        self.striped.room()
+    }
+
+    pub(super) fn ignore_credit(&mut self) {
+        if let Some(credit) = self.striped.start_credit() {
+            credit.is_ignored = true;
+        }
+    }
+
     pub(super) fn compress(&mut self, prefix: Option<Bytes>, counters: CompressionCounters) {
         self.blocks = Some(Box::new(CompressingWriter::new(prefix, counters)));
     }
@@ -61,6 +71,9 @@ impl QuicSend {
     pub(super) fn reset(&mut self, code: VarInt) -> Result<(), ClosedStream> {
         if let Some(long) = &mut self.striped.long {
             long.reset(code);
+        }
+        if let Some(credit) = &self.striped.credit {
+            credit.on_reset();
         }
         self.striped.main.reset(code)
     }
@@ -127,6 +140,9 @@ impl QuicRecv {
     }
 
     pub(super) fn stop(&mut self, code: VarInt) -> Result<(), ClosedStream> {
+        if let Some(credit) = self.striped.credit.take() {
+            credit.on_stop();
+        }
         let had_stripes = self.striped.long.as_mut().is_some_and(|long| long.stop(code));
         self.striped
             .main

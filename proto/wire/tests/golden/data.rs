@@ -52,6 +52,12 @@ pub(crate) fn messages() -> Examples<DataMessage> {
         .with("compression-start", CompressionStart)
         .with("reset-notice", TcpResetNotice { stream: 0x1234 })
         .with("reset-confirmation", ResetConfirmation)
+        .with("stream-credit", StreamCredit { stream: 0x1234, limit: 70_000, stripe_size: 65_536 })
+        .with(
+            "background-services",
+            BackgroundServices { services: CompressedServices::new(&[parsed("backup.shop")]) },
+        )
+        .with("background", BackgroundRequest)
         .with("stripe-end", StripeEnd { stream: 0x1234 })
         .with("stripe-close", StripeClose { stream: 0x1234, code: Some(7) })
 }

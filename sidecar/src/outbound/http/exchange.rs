@@ -15,6 +15,7 @@ use super::response_error::{
 use crate::access_log::{AccessLogEntry, ByteMeter};
 use crate::outbound::dial::EarlyUse;
 use crate::outbound::error::{OpenAttemptError, OutboundError, client_gone};
+use crate::outbound::lost_endpoint::wait_lost;
 use crate::outbound::open_stream::{StreamConnector, check_reply, first_frames, send_until_reply};
 use crate::outbound::opener::{MAX_REPLAY_BYTES, OptimisticData, StreamOpener};
 use crate::peer::{PeerTarget, StreamLease};
@@ -75,7 +76,17 @@ impl RequestSender {
                     .await
                     .map_err(|error| response_error(&error, access));
             }
-            match read_final_head(&mut accepted.reader, &opener.interim).await {
+            let may_repeat = left > 0 && opener.may_repeat();
+            let head = tokio::select! {
+                biased;
+                head = read_final_head(&mut accepted.reader, &opener.interim) => head,
+                () = wait_lost(accepted.lease.peer(), route), if may_repeat => {
+                    opener.avoid(access.endpoint());
+                    self.retries.inc();
+                    continue;
+                }
+            };
+            match head {
                 Ok(head) if left > 0 && opener.take_crash_retry(&head) => {
                     tracing::debug!("retrying: the application closed without a response");
                     access.record_peer_response(&head);

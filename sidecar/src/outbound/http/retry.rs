@@ -9,8 +9,10 @@ use super::response_error::{record_response_failure, response_error};
 use crate::access_log::{AccessLogEntry, AwaitedStep};
 use crate::config::BalanceConfig;
 use crate::outbound::OutboundAdmission;
-use crate::outbound::error::{OutboundError, is_retryable_refusal};
+use crate::outbound::error::{OutboundError, connection_lost, is_retryable_refusal};
+use crate::outbound::lost_endpoint::wait_lost;
 use crate::outbound::open_stream::StreamConnector;
+use crate::peer::StreamPeer;
 use crate::routing::{BackendOutcome, OutboundRoute, RoutedRequest};
 use causeway_balance::EndpointFault;
 use causeway_http::{REASON, ResponseHead, is_denied, is_rate_limited};
@@ -187,7 +189,7 @@ impl RoutedSender {
         let mut accepted = Box::pin(self.streams.open_with_retries(opener, route, access)).await?;
         access.mark_connected();
         let received = {
-            let AcceptedRequest { writer, reader, rest, .. } = &mut accepted;
+            let AcceptedRequest { writer, reader, rest, lease } = &mut accepted;
             let interim = opener.interim.clone();
             let mut head = pin!(read_final_head(reader, &interim));
             let all = tokio::select! {
@@ -197,12 +199,16 @@ impl RoutedSender {
                     all.map_err(|attempt| attempt.failure)?
                 ),
             };
+            let may_repeat = opener.may_repeat();
             match (all, hedge) {
                 (Err(head), _) => Some(head),
                 (Ok(false), _) => None,
-                (Ok(true), None) => Some(head.await),
+                (Ok(true), None) => Some(unless_lost(head, may_repeat, lease.peer(), route).await?),
                 (Ok(true), Some((routed, after))) => {
-                    match self.hedges.hedged(head, routed, after, opener, route, access).await {
+                    let watched = route.clone();
+                    let hedged =
+                        Box::pin(self.hedges.hedged(head, routed, after, opener, route, access));
+                    match unless_lost(hedged, may_repeat, lease.peer(), &watched).await? {
                         HedgeWinner::First(head) => Some(head),
                         HedgeWinner::Second(accepted, head) => {
                             return Ok(RequestAttempt { accepted: *accepted, head: Some(head) });
@@ -216,6 +222,22 @@ impl RoutedSender {
             response_error(&error, access)
         })?;
         Ok(RequestAttempt { accepted, head })
+    }
+}
+
+/// Awaits a `response`. If the request `may_repeat`, fails once its endpoint is lost.
+async fn unless_lost<T>(
+    response: impl Future<Output = T>,
+    may_repeat: bool,
+    peer: &StreamPeer,
+    route: &OutboundRoute,
+) -> Result<T, OutboundError> {
+    tokio::select! {
+        biased;
+        response = response => Ok(response),
+        () = wait_lost(peer, route), if may_repeat => {
+            Err(connection_lost(peer, ReasonCode::InstanceGone, "its sidecar is silent".to_owned()))
+        }
     }
 }
 

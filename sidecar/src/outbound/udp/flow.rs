@@ -5,6 +5,7 @@ use super::routes::FlowRoutes;
 use crate::access_log::{AccessLogEntry, ByteMeter};
 use crate::metrics::{FlowCounters, UdpDropReason};
 use crate::outbound::error::{OpenAttemptError, OutboundError, is_retryable_refusal};
+use crate::outbound::lost_endpoint::wait_lost;
 use crate::outbound::open_stream::{check_reply, wait_suspect};
 use crate::outbound::opener::StreamOpener;
 use crate::peer::StreamLease;
@@ -154,7 +155,6 @@ async fn relay_flow(
         Ok(opened) => opened,
         Err(failure) => return refused(access, failure),
     };
-    drop(route);
     access.mark_connected();
     let context = FlowContext {
         outbox: &flow.outbox,
@@ -163,7 +163,13 @@ async fn relay_flow(
         idle: outbound.flows.idle,
         drain: &outbound.admission.drain,
     };
-    let end = relay_capsules(&mut stream, writer, &context).await;
+    let end = tokio::select! {
+        biased;
+        end = relay_capsules(&mut stream, writer, &context) => end,
+        () = wait_lost(lease.peer(), &route) => {
+            FlowEnd::Relay(RelayEnd::Connection(ReasonCode::InstanceGone))
+        }
+    };
     drop(slot);
     record_flow_end(end, access, lease.peer());
     let FlowEnd::Relay(RelayEnd::Stream(code)) = end else { return None };

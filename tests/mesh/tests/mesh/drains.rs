@@ -13,7 +13,7 @@ fn health(sidecar: &Sidecar) -> Option<(u16, u16)> {
 }
 
 #[test]
-fn draining_client_refuses_new_connections_and_aborts_after_grace() {
+fn draining_client_serves_new_connections_and_aborts_after_grace() {
     const GRACE: Duration = Duration::from_secs(3);
     let mesh = Mesh::new("drain-caller");
     let iad = mesh.cluster("iad").start();
@@ -31,8 +31,8 @@ fn draining_client_refuses_new_connections_and_aborts_after_grace() {
     wait_until(GRACE, "it is alive and not ready", || health(&web) == Some((503, 200)));
     let said = get(web.telemetry(), "/ready").unwrap().text();
     assert!(said.contains("draining"), "{said}");
-    wait_until(GRACE, "a new connection is refused", || TcpStream::connect(addr).is_err());
     for _ in 0..3 {
+        assert!(echoes(addr));
         echo(&finishes).unwrap();
         echo(&stays).unwrap();
     }
@@ -111,7 +111,15 @@ fn outbound_connections_work_while_inbound_connections_drain() {
     wait_until(SOON, "both are reached", || echoes(served) && echoes(calls));
     let asked = echoing(served);
     pay.process.signal(Signal::TERM);
-    wait_until(SOON, "new callers are refused", || !echoes(served));
+    let signaled = Instant::now();
+    wait_until(SOON, "the only endpoint has served beyond the notice period", || {
+        assert!(echoes(served));
+        signaled.elapsed() > Duration::from_secs(2)
+    });
+    let _other = mesh.sidecar(&iad, "other").serve("payments.shop:80", service.addr()).start();
+    wait_until(SOON, "it drains", || {
+        mesh.json(&["workloads", "--context", "iad"]).to_string().contains("draining")
+    });
     assert!(echoes(calls), "{}", pay.process.tail());
     echo(&asked).unwrap();
     drop(asked);

@@ -90,6 +90,7 @@ mod route_callers;
 mod routes;
 mod seal_rotation;
 mod service_declarations;
+mod silence;
 mod startup_errors;
 mod streams;
 mod tcp_fallback;

@@ -41,10 +41,19 @@ pub(super) const CHANGES: &[DefaultsChange] = &[
     DefaultsChange {
         since: Defaults::V0_3,
         name: "restarts without a quorum",
-        effect: "a gateway that has had no quorum since it started admits no new workloads, \
+        effect: "a gateway that has had no quorum since it started lets no sidecar start, \
             because it may have missed policies and revocations",
         preparation: "plan to restart most voters after an outage, or to recover from one",
         affected: workloads_that_join_without_a_quorum,
+    },
+    DefaultsChange {
+        since: Defaults::V0_3,
+        name: "handovers",
+        effect: "a sidecar that another process has replaced keeps its connections until they \
+            end, instead of closing them after the drain period",
+        preparation: "send SIGTERM to the old process if a script waits for its exit",
+        // no gateway knows how sidecars are restarted
+        affected: |_| BTreeSet::new(),
     },
 ];
 

@@ -1,6 +1,7 @@
 //! Runs the model against a simulated bottleneck, in virtual time.
 
 mod bottleneck;
+mod many_senders;
 mod senders;
 
 use bottleneck::{Bottleneck, MS, RTT};
@@ -8,7 +9,7 @@ use senders::{SimulatedBbr, SimulatedCubic};
 
 #[test]
 fn random_loss_does_not_reduce_the_goodput() {
-    for loss in [0.0, 0.001, 0.01, 0.05] {
+    for loss in [0.0, 0.001, 0.01, 0.03] {
         let mut link = Bottleneck::new(RTT * 2 / 5, loss);
         link.run(RTT * 20);
         let usage = link.run(30_000 * MS);
@@ -121,4 +122,16 @@ fn the_rate_recovers_within_two_seconds_of_moving_from_a_throttled_to_a_longer_p
     }
     let usage = link.run(1_000 * MS);
     assert!(usage.goodput >= 80, "{usage:?}");
+}
+
+#[test]
+fn a_collapsed_window_reopens_while_a_past_stall_slows_the_pacing() {
+    let mut link = Bottleneck::new(RTT, 0.5);
+    link.run(10_000 * MS);
+    for (smoothed, latest, is_open) in [(4_000, 3_000, false), (4_000, 80, true), (200, 80, false)]
+    {
+        link.model.smoothed_rtt = smoothed * MS;
+        link.model.on_ack(link.now, link.now - latest * MS, 100, false);
+        assert_eq!(link.model.window() > super::MIN_WINDOW, is_open, "{smoothed}, {latest}");
+    }
 }

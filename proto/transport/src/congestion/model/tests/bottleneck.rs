@@ -17,6 +17,7 @@ const STEP: Duration = Duration::from_micros(500);
 struct SimulatedFlow {
     in_flight: u32,
     delivered: u32,
+    sent: u32,
     /// The packets that pacing allows.
     credit: f64,
 }
@@ -37,6 +38,8 @@ pub(super) struct Bottleneck {
     busy_until: Instant,
     smoothed_rtt: Duration,
     in_flight: VecDeque<SimulatedPacket>,
+    /// The queueing delay at each step.
+    delays: Vec<Duration>,
 }
 
 /// The model's percentages of the link's capacity and of its packets, and the mean queueing delay.
@@ -45,6 +48,17 @@ pub(super) struct Usage {
     pub goodput: u128,
     pub lost: u32,
     pub queue: Duration,
+}
+
+/// The result of all senders together.
+#[derive(Debug)]
+pub(super) struct SharedUsage {
+    /// Packets sent per packet delivered.
+    pub cost: f64,
+    pub utilization: f64,
+    /// Jain's index.
+    pub fairness: f64,
+    pub p99_queue: Duration,
 }
 
 impl Bottleneck {
@@ -65,6 +79,7 @@ impl Bottleneck {
             busy_until: now,
             smoothed_rtt: RTT,
             in_flight: VecDeque::new(),
+            delays: Vec::new(),
         }
     }
 
@@ -72,8 +87,27 @@ impl Bottleneck {
     pub(super) fn share_with(&mut self, other: impl SimulatedSender + 'static, lead: Duration) {
         self.others.push(Box::new(other));
         self.flows.push(SimulatedFlow::default());
-        self.model_starts = self.now + lead;
-        self.run(lead);
+        self.run_others(lead);
+    }
+
+    /// Runs without the model.
+    pub(super) fn run_others(&mut self, time: Duration) -> SharedUsage {
+        let before = self.flows.clone();
+        self.delays.clear();
+        self.model_starts = self.now + time + STEP * 2;
+        self.run(time);
+        self.delays.sort();
+        let flows = || self.flows.iter().zip(&before).skip(1);
+        let shares = || flows().map(|(now, then)| f64::from(now.delivered - then.delivered));
+        let sent: u32 = flows().map(|(now, then)| now.sent - then.sent).sum();
+        let total: f64 = shares().sum();
+        let squares: f64 = shares().map(|share| share * share).sum();
+        SharedUsage {
+            cost: f64::from(sent) / total,
+            utilization: total * self.packet_time.div_duration_f64(time),
+            fairness: total * total / squares / flows().count() as f64,
+            p99_queue: self.delays[self.delays.len() * 99 / 100],
+        }
     }
 
     pub(super) fn stop_others(&mut self) {
@@ -106,6 +140,7 @@ impl Bottleneck {
                 lost += u32::from(packet.flow == 0 && !packet.arrives);
             }
             self.send();
+            self.delays.push(self.busy_until.saturating_duration_since(self.now));
         }
         Usage {
             goodput: (self.packet_time * acked * 100).as_micros() / time.as_micros().max(1),
@@ -124,6 +159,7 @@ impl Bottleneck {
             flow.credit = flow.credit.min(1.0) + rate * STEP.as_secs_f64();
             while flow.credit >= 1.0 && f64::from(flow.in_flight + 1) <= window {
                 (flow.credit, flow.in_flight) = (flow.credit - 1.0, flow.in_flight + 1);
+                flow.sent += 1;
                 due.push(index);
             }
         }

@@ -31,14 +31,15 @@ impl SimulatedSender for CongestionModel {
     fn on_result(&mut self, packet: &SimulatedPacket, in_flight: u32) {
         if packet.arrives {
             self.on_ack(packet.due, packet.sent, MTU.into(), false);
-            self.on_end_acks(packet.due, u64::from(in_flight) * u64::from(MTU));
+            self.on_end_acks(packet.due, u64::from(in_flight + 1) * u64::from(MTU));
         } else {
             self.on_loss(packet.due, packet.sent, MTU.into());
         }
     }
 
     fn packets(&self) -> f64 {
-        u32::try_from(self.window() / u64::from(MTU)).unwrap().into()
+        // quinn stays below the window
+        u32::try_from((self.window() - 1) / u64::from(MTU)).unwrap().into()
     }
 }
 

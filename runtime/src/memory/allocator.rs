@@ -1,4 +1,4 @@
-//! Returns memory to the operating system after a large request or many handshakes.
+//! Makes glibc's allocator return memory to the operating system.
 #![allow(unsafe_code, reason = "no library wraps malloc_trim and mallopt")]
 
 /// Releases free memory that the allocator would otherwise keep because of fragmentation. It scans
@@ -13,7 +13,7 @@ pub fn trim() {
 
 /// Stops glibc from raising its thresholds to the largest block freed so far. Each thread's arena
 /// would then keep twice that size, out of the reach of [`trim`].
-pub(crate) fn fix_thresholds() {
+pub fn fix_thresholds() {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     // SAFETY: `mallopt` takes only integers, and `free` changes the same settings at any time.
     unsafe {

@@ -1,0 +1,34 @@
+//! The memory of this process: its limit, and returning what it has freed.
+
+mod allocator;
+mod cgroup;
+
+pub use allocator::{fix_thresholds, trim};
+pub use cgroup::limit;
+
+use crate::clock::next_tick;
+use std::convert::Infallible;
+use std::time::Duration;
+
+const TRIM_INTERVAL: Duration = Duration::from_secs(4);
+/// A process with less private memory has too little to return, in bytes.
+const TRIM_ABOVE: usize = 16 << 20;
+
+/// Returns freed memory to the system every few seconds.
+pub async fn trim_periodically() -> Infallible {
+    loop {
+        next_tick(TRIM_INTERVAL).await;
+        if private_bytes() > Some(TRIM_ABOVE) {
+            trim();
+        }
+    }
+}
+
+/// `None` on a system without `/proc`.
+fn private_bytes() -> Option<usize> {
+    let statm = std::fs::read_to_string("/proc/self/statm").ok()?;
+    let mut pages = statm.split(' ').skip(1).map_while(|field| field.parse::<usize>().ok());
+    let resident = pages.next()?;
+    let shared = pages.next()?;
+    Some(resident.saturating_sub(shared) * rustix::param::page_size())
+}

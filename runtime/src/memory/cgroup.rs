@@ -1,0 +1,71 @@
+//! Reads the memory limit of this process from its control groups, version 1 or 2.
+
+use std::fs::read_to_string;
+use std::path::Path;
+use std::sync::LazyLock;
+
+/// Version 1 writes a number above this for no limit.
+const UNLIMITED: u64 = 1 << 60;
+
+/// The lowest limit of this process's group and its ancestors at the first call, in bytes.
+pub fn limit() -> Option<u64> {
+    static LIMIT: LazyLock<Option<u64>> = LazyLock::new(|| {
+        let groups = read_to_string("/proc/self/cgroup")
+            .inspect_err(|error| tracing::debug!(%error, "assuming no memory limit"))
+            .ok()?;
+        lowest_limit(Path::new("/sys/fs/cgroup"), &groups)
+    });
+    *LIMIT
+}
+
+/// A container may see its own group at the `mount` point, so missing directories are skipped.
+fn lowest_limit(mount: &Path, groups: &str) -> Option<u64> {
+    let mut files = Vec::new();
+    for (controllers, group) in groups.lines().filter_map(parse_line) {
+        let names = match controllers {
+            "" => ["memory.max", "memory.high"].as_slice(),
+            "memory" => &["memory.limit_in_bytes"],
+            _ => continue,
+        };
+        for ancestor in Path::new(group).ancestors() {
+            let directory = mount.join(controllers).join(ancestor);
+            files.extend(names.iter().map(|name| directory.join(name)));
+        }
+    }
+    let limits = files.iter().filter_map(|file| read_to_string(file).ok()?.trim().parse().ok());
+    limits.filter(|limit| *limit < UNLIMITED).min()
+}
+
+/// The controllers and the relative path in `ID:CONTROLLERS:/PATH`.
+fn parse_line(line: &str) -> Option<(&str, &str)> {
+    line.split_once(':')?.1.split_once(":/")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lowest_limit_on_the_way_to_the_root_counts() {
+        let mount = tempfile::tempdir().unwrap();
+        for (file, text) in [
+            ("pod/memory.max", "300\n"),
+            ("pod/sidecar/memory.max", "max\n"),
+            ("pod/throttled/memory.high", "200\n"),
+            ("memory/memory.limit_in_bytes", "9223372036854771712\n"),
+            ("memory/unit/memory.limit_in_bytes", "100\n"),
+        ] {
+            let file = mount.path().join(file);
+            std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+            std::fs::write(file, text).unwrap();
+        }
+        for (groups, expected) in [
+            ("0::/pod/sidecar\n", Some(300)),
+            ("0::/pod/throttled\n", Some(200)),
+            ("4:memory:/unit/hidden\n0::/\n", Some(100)),
+            ("4:memory:/\n3:cpu:/unit\n0::/\n", None),
+        ] {
+            assert_eq!(lowest_limit(mount.path(), groups), expected, "{groups}");
+        }
+    }
+}

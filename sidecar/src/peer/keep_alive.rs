@@ -1,0 +1,111 @@
+//! The keep-alives of a peer connection, which notice silence and its end.
+
+use super::PeerConnection;
+use causeway_runtime::clock::next_tick;
+use causeway_transport::{Overlay, expedite_next_packet};
+use std::convert::Infallible;
+use std::time::{Duration, Instant};
+use tokio::time::sleep;
+
+/// The keep-alive interval of a connection that is not active.
+const IDLE_KEEP_ALIVE: Duration = Duration::from_secs(10);
+/// How often the receive counter of an active connection is checked.
+const LIVENESS_INTERVAL: Duration = Duration::from_millis(500);
+/// The same while the connection is suspect, since streams are waiting for it to recover.
+const SUSPECT_LIVENESS_INTERVAL: Duration = Duration::from_millis(100);
+/// The keep-alive interval while the peer is silent. QUIC's own probes back off to minutes.
+const OUTAGE_KEEP_ALIVE: Duration = Duration::from_secs(1);
+/// How long a peer without a lease may take to respond, beyond two round trips.
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(200);
+
+impl PeerConnection {
+    /// Sends keep-alives and keeps the suspect state up to date. `keep_alive` is their interval
+    /// while the connection is active.
+    pub(crate) async fn monitor_liveness(
+        &self,
+        keep_alive: Duration,
+        overlay: &Overlay,
+    ) -> Infallible {
+        let mut active = self.active.subscribe();
+        let mut gateways = overlay.any_alive();
+        loop {
+            let suspect = self.is_suspect();
+            if !suspect && !*active.borrow_and_update() && !self.liveness.lock().is_awaiting_ack() {
+                let received = self.received();
+                // neither wait can fail: `self` and the overlay own the senders
+                tokio::select! {
+                    _ = active.changed() => continue,
+                    // an older release sends its own keep-alives
+                    () = sleep(IDLE_KEEP_ALIVE.max(keep_alive)) => if self.received() != received {
+                        continue;
+                    },
+                    // the peer may have dropped the connection during an outage
+                    _ = gateways.changed() => {}
+                }
+                self.send_keep_alive();
+            }
+            sleep(if suspect { SUSPECT_LIVENESS_INTERVAL } else { LIVENESS_INTERVAL }).await;
+            let stats = self.connection.stats();
+            let now = Instant::now();
+            let (now_suspect, is_due) = {
+                let mut liveness = self.liveness.lock();
+                liveness.update(stats.udp_rx.datagrams, now);
+                (
+                    liveness.is_suspect(now, stats.path.rtt, keep_alive),
+                    liveness
+                        .poll_keep_alive(now, if suspect { OUTAGE_KEEP_ALIVE } else { keep_alive }),
+                )
+            };
+            if suspect && (is_due || !now_suspect) {
+                self.send_outage_probe();
+            } else if is_due {
+                self.send_keep_alive();
+            }
+            if now_suspect != suspect {
+                self.set_suspect(now_suspect);
+            }
+        }
+    }
+
+    /// Sends an empty datagram, because quinn cannot change its keep-alive interval.
+    fn send_keep_alive(&self) {
+        self.expect_ack();
+        // fails if the connection has closed, which its owner notices
+        let _ = self.connection.send_datagram(bytes::Bytes::new());
+    }
+
+    /// Only the acknowledgment of a new packet makes QUIC repeat what an outage has lost.
+    fn send_outage_probe(&self) {
+        expedite_next_packet(&self.connection);
+        self.send_keep_alive();
+    }
+
+    /// The server's part: sends keep-alives while those of a client with streams are missing, and
+    /// once more when they return.
+    pub(crate) async fn probe_silent_client(&self, keep_alive: Duration) -> Infallible {
+        let mut active = self.active.subscribe();
+        let mut silence = Duration::ZERO;
+        loop {
+            // cannot fail: `self` owns the sender
+            let _ = active.wait_for(|active| *active).await;
+            let received = self.received();
+            next_tick(OUTAGE_KEEP_ALIVE).await;
+            let before = silence;
+            silence += OUTAGE_KEEP_ALIVE;
+            if self.received() != received {
+                silence = Duration::ZERO;
+            }
+            if silence.max(before) > keep_alive {
+                self.send_outage_probe();
+            }
+        }
+    }
+
+    /// Whether anything arrives soon after a keep-alive.
+    pub(crate) async fn responds(&self) -> bool {
+        let received = self.received();
+        self.send_keep_alive();
+        sleep(RESPONSE_TIMEOUT + self.connection.rtt() * 2).await;
+        self.received() != received
+    }
+}

@@ -1,0 +1,80 @@
+//! Connections outlast a pause and a handover, but not a death or a policy.
+
+use crate::traffic::{echo, echoes, echoing, ended};
+use causeway_test_mesh::{Mesh, SOON, Service, get, wait_until};
+use rustix::process::Signal;
+use std::io::Read;
+use std::sync::mpsc::sync_channel;
+use std::time::{Duration, Instant};
+
+const PAY: &str = "pay.shop:80";
+
+#[test]
+fn a_connection_survives_the_lease_and_ends_when_the_port_closes() {
+    let mesh = Mesh::new("silence");
+    let iad = mesh.cluster("iad").start();
+    let service = Service::echo();
+    let mut pay = mesh.sidecar(&iad, "pay").serve(PAY, service.addr()).start();
+    let web = mesh.sidecar(&iad, "web").listen(PAY).start();
+    wait_until(SOON, "the first connection", || echoes(web.addr(PAY)));
+    let open = echoing(web.addr(PAY));
+
+    pay.process.signal(Signal::STOP);
+    wait_until(SOON, "the lease ends", || {
+        !mesh.ok(&["workloads", "--context", "iad"]).contains("pay.shop")
+    });
+    assert!(!echoes(web.addr(PAY)));
+    pay.process.signal(Signal::CONT);
+    echo(&open).unwrap();
+
+    pay.process.kill();
+    wait_until(SOON, "the connection ends", || web.process.log().contains("instance-gone"));
+    assert!(echo(&open).is_err());
+}
+
+#[test]
+fn an_accepted_get_leaves_a_paused_endpoint() {
+    let mesh = Mesh::new("silence-get");
+    let iad = mesh.cluster("iad").start();
+    let (arrived_tx, arrived_rx) = sync_channel(8);
+    let slow = Service::tcp(move |mut tcp| {
+        tcp.read_exact(&mut [0])?;
+        arrived_tx.send(tcp).unwrap();
+        Ok(())
+    });
+    let paused = mesh.sidecar(&iad, "paused").serve("pay.shop:80/http", slow.addr()).start();
+    let web = mesh.sidecar(&iad, "web").listen(PAY).start();
+    let addr = web.addr(PAY);
+    let request = std::thread::spawn(move || get(addr, "/").unwrap().status);
+    let _unanswered = arrived_rx.recv_timeout(SOON).unwrap();
+    let fast = Service::http("other");
+    let _other = mesh.sidecar(&iad, "other").serve("pay.shop:80/http", fast.addr()).start();
+    paused.process.signal(Signal::STOP);
+    assert_eq!(request.join().unwrap(), 200);
+}
+
+#[test]
+fn a_replaced_process_keeps_its_connection_until_a_policy_denies_it() {
+    let mesh = Mesh::new("silence-handover");
+    let iad = mesh.cluster("iad").flag("--defaults", "0.3").start();
+    let service = Service::echo();
+    let mut pay =
+        mesh.sidecar(&iad, "pay").serve(PAY, service.addr()).flag("--drain", "1s").start();
+    let web = mesh.sidecar(&iad, "web").listen(PAY).start();
+    wait_until(SOON, "the first connection", || echoes(web.addr(PAY)));
+    let open = echoing(web.addr(PAY));
+
+    let mut old = pay.hot_restart();
+    let replaced = Instant::now();
+    wait_until(SOON, "the drain period is long over", || {
+        echo(&open).unwrap();
+        replaced.elapsed() > Duration::from_secs(4)
+    });
+    let file = mesh.path("policy.yaml");
+    let policy = "{ apiVersion: causeway/v1, kind: AccessPolicy, metadata: { name: nobody.shop }, \
+        spec: { service: pay.shop, rules: [{ action: deny }] } }";
+    std::fs::write(&file, format!("---\n{policy}")).unwrap();
+    mesh.ok(&["apply", "-f", file.to_str().unwrap(), "--context", "iad"]);
+    println!("{:?}", ended(&open));
+    assert_eq!(old.wait_exit(SOON).code(), Some(0));
+}
