@@ -6,15 +6,14 @@ use std::io::{Write, stderr};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-const UNITS: [&str; 2] = ["causeway-gateway.service", "causeway-sidecar@.service"];
+const UNITS: [&str; 3] =
+    ["causeway-gateway.service", "causeway-sidecar@.service", "causeway-ingress@.service"];
 
 /// The highest score of `systemd-analyze security`, from 0 (locked down) to 100 (unconfined).
 const MAX_EXPOSURE: u32 = 15;
 
 /// The settings that every unit must have.
 const HARDENING: &[(&str, &str)] = &[
-    ("CapabilityBoundingSet", ""),
-    ("AmbientCapabilities", ""),
     ("LockPersonality", "yes"),
     ("MemoryDenyWriteExecute", "yes"),
     ("NoNewPrivileges", "yes"),
@@ -74,6 +73,10 @@ fn units_are_hardened() {
         let unit = Unit::parse(&read(&format!("systemd/{name}")).unwrap()).unwrap();
         for (key, value) in HARDENING {
             assert_eq!(unit.values("Service", key), [*value], "{key} of {name}");
+        }
+        let capability = if name.contains("ingress") { "CAP_NET_BIND_SERVICE" } else { "" };
+        for key in ["CapabilityBoundingSet", "AmbientCapabilities"] {
+            assert_eq!(unit.values("Service", key), [capability], "{key} of {name}");
         }
         let netlink = if name.contains("sidecar") { " AF_NETLINK" } else { "" };
         let families = unit.values("Service", "RestrictAddressFamilies");
@@ -179,8 +182,10 @@ fn systemd_verifies_the_units_without_warnings() {
 
 #[test]
 fn systemd_rates_the_exposure_of_the_units_as_low() {
-    let threshold = format!("--threshold={MAX_EXPOSURE}");
     for name in UNITS {
+        // binding ports below 1024 needs a capability in the host's user namespace
+        let most = MAX_EXPOSURE + if name.contains("ingress") { 5 } else { 0 };
+        let threshold = format!("--threshold={most}");
         let Some(output) = analyze(name, &["security", "--offline=yes", &threshold]) else {
             return;
         };
