@@ -18,6 +18,7 @@ class Cluster:
     def __init__(self, site: Site, flags: str = "") -> None:
         self.site, self.name, self.client = site, site.name, site.host(APPLICATION)
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
+        self.launcher: list[str] = []
         os.environ["CAUSEWAY_CONTEXT_DIR"] = str(Path("contexts").absolute())
         for index in site.gateways:
             listen = " ".join(f"--listen {ip}:{PORT}" for ip in site.listen(index))
@@ -33,7 +34,7 @@ class Cluster:
 
     def _start(self, index: int, arguments: str) -> None:
         log = Path(f"{self.site.host(index)}.log")
-        argv = ["causeway", *arguments.split(), "--region", self.name]
+        argv = [*self.launcher, "causeway", *arguments.split(), "--region", self.name]
         with inside(log.stem), log.open("w") as output:
             self.processes[index] = subprocess.Popen(argv, stdout=output, stderr=output)
         wait_for(f"{log.stem} starts", lambda: expect("is ready" in log.read_text(), f"see {log}"))
@@ -48,7 +49,7 @@ class Cluster:
         with inside(self.site.host(gateway)):
             return run(f"causeway {arguments} --context {self.name}", stdin, allowed)
 
-    def start_sidecar(self, peer: str, zone: int = 1) -> None:
+    def start_sidecar(self, peer: str, zone: int = 1, flags: str = "") -> None:
         service = f"app-{self.name}.test"
         traffic.serve(self.client)
         self._start(
@@ -56,9 +57,17 @@ class Cluster:
             f"""sidecar --state-dir /run/{self.client} --zone z{zone} --telemetry 127.0.0.1:7446
             --token-file {self._token(f"--service {service}:80/opaque")}
             --serve {service}:80/opaque=127.0.0.1:{traffic.SERVER_PORT}
-            --listen 127.0.0.1:{traffic.MESH_PORT}=app-{peer}.test:80""",
+            --listen 127.0.0.1:{traffic.MESH_PORT}=app-{peer}.test:80 {flags}""",
         )
         self.command(f"export {service}")
+
+    def start_client(self, index: int) -> None:
+        """Starts a sidecar that calls this cluster's own application."""
+        self._start(
+            index,
+            f"""sidecar --zone z1 --token-file {self._token("--account client")}
+            --listen 127.0.0.1:{traffic.MESH_PORT}=app-{self.name}.test:80""",
+        )
 
     def accept(self, inviter: "Cluster", transit: bool = False) -> None:
         self.command("link accept -", inviter.command("link invite"))

@@ -3,6 +3,7 @@
 import argparse
 import os
 import random
+import resource
 import shutil
 import subprocess
 import sys
@@ -13,17 +14,28 @@ from concurrent.futures import ThreadPoolExecutor
 import federation
 import generated
 import path_choice
+import sharing
+import silence
 from system import Failure, run
 
 TIMEOUT_SECONDS = 900
-SCENARIOS = {**path_choice.SCENARIOS, **federation.SCENARIOS}
+SCENARIOS = {**path_choice.SCENARIOS, **federation.SCENARIOS, **sharing.SCENARIOS}
+SILENCE = "silence-"
+
+
+def is_seed(scenario: str) -> bool:
+    return scenario.removeprefix(SILENCE).isdigit()
 
 
 def run_inside(scenario: str) -> int:
     run("mount -t tmpfs none /run")
+    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     try:
         if scenario.isdigit():
             generated.test(int(scenario))
+        elif is_seed(scenario):
+            silence.test(int(scenario.removeprefix(SILENCE)))
         else:
             SCENARIOS[scenario]()
     except Failure as failure:
@@ -58,18 +70,20 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="tests/networks/run")
     parser.add_argument("scenario", nargs="*", help=f"a seed, or one of {names} [default: paths]")
     parser.add_argument("--random", type=int, default=0, metavar="N", help="run N random seeds")
+    parser.add_argument("--silence", type=int, default=0, metavar="N", help="run N random outages")
     parser.add_argument("--jobs", type=int, default=3, help="seeds at the same time")
     parser.add_argument("--inside", help=argparse.SUPPRESS)
     args = parser.parse_args()
     if args.inside:
         return run_inside(args.inside)
     for name in args.scenario:
-        if not name.isdigit() and name not in SCENARIOS:
+        if not is_seed(name) and name not in SCENARIOS:
             parser.error(f"unknown scenario {name}, expected a seed or one of: {names}")
     seeds = [str(random.getrandbits(24)) for _ in range(args.random)]
+    seeds += [f"{SILENCE}{random.getrandbits(24)}" for _ in range(args.silence)]
     scenarios = args.scenario + seeds or list(path_choice.SCENARIOS)
     # these compare rates, which other scenarios would disturb
-    timed = [name for name in scenarios if not name.isdigit() and not name.startswith("stable")]
+    timed = [name for name in scenarios if not is_seed(name) and not name.startswith("stable")]
     others = [name for name in scenarios if name not in timed]
     failed = [name for name in timed if not run_isolated(name)]
     with ThreadPoolExecutor(args.jobs) as pool:

@@ -86,10 +86,12 @@ class Site:
         self.nft(CHAINS)
         self.rule("firewall", "ip saddr 172.16.0.1 drop")
         for index in [*self.gateways, APPLICATION]:
-            self._create_host(self.host(index), f"10.{self.number}.{index}")
+            self.create_host(index)
         self._translate()
 
-    def _create_host(self, host: str, subnet: str) -> None:
+    def create_host(self, index: int) -> None:
+        host = self.host(index)
+        subnet = f"10.{self.number}.{index}"
         run(f"ip netns add {host}")
         router = f"""link add name lan-{host} up type veth peer name eth netns {host}
             address add {subnet}.1/24 dev lan-{host}"""

@@ -11,6 +11,7 @@ from threading import Thread
 from system import expect, inside, new_socket
 
 SERVER_PORT, MESH_PORT = 9000, 8000
+SIDECAR = ("127.0.0.1", MESH_PORT)
 BLOCK = random.Random(0).randbytes(4093)
 ENDLESS = 10**9
 
@@ -19,8 +20,10 @@ def serve(host: str) -> None:
     """Answers each line with as many blocks as it names."""
     listener = new_socket(host)
     listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    listener.bind(("127.0.0.1", SERVER_PORT))
-    listener.listen()
+    listener.bind(("", SERVER_PORT))
+    # TCP's memory is shared with the whole machine
+    listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, 128 << 10)
+    listener.listen(1024)
 
     def answer(connection: socket.socket) -> None:
         with connection, suppress(OSError):
@@ -35,9 +38,9 @@ def serve(host: str) -> None:
     Thread(target=accept, daemon=True).start()
 
 
-def connect(host: str, timeout: float) -> socket.socket:
+def connect(host: str, timeout: float, server: tuple[str, int] = SIDECAR) -> socket.socket:
     with inside(host):
-        return socket.create_connection(("127.0.0.1", MESH_PORT), timeout)
+        return socket.create_connection(server, timeout)
 
 
 def call(host: str, blocks: int = 1) -> None:
@@ -56,9 +59,11 @@ def http_get(host: str, port: int, path: str) -> str:
 class Stream(Thread):
     """One connection to the other cluster: an endless download, or up to ten requests a second."""
 
-    def __init__(self, host: str, is_bulk: bool) -> None:
+    def __init__(
+        self, host: str, is_bulk: bool, timeout: float = 30, server: tuple[str, int] = SIDECAR
+    ) -> None:
         super().__init__(daemon=True)
-        self.connection, self.blocks = connect(host, 30), ENDLESS if is_bulk else 1
+        self.connection, self.blocks = connect(host, timeout, server), ENDLESS if is_bulk else 1
         self.arrivals: list[float] = []
         self.start()
 

@@ -1,0 +1,113 @@
+"""Many streams that share a sidecar's memory, or a line."""
+
+import os
+import socket
+import statistics
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+
+from cluster import Cluster
+from line import Line
+from sites import APPLICATION, Site
+from system import expect, wait_for
+from traffic import BLOCK, ENDLESS, SERVER_PORT, Stream, call, connect
+
+MEMORY_LIMIT = 128 << 20
+SLOW_READERS = 1000
+
+
+def linked(mbit: int, rtt_ms: int) -> tuple[Cluster, Cluster, Line]:
+    sites = Site("a"), Site("b")
+    for site in sites:
+        site.create()
+    line = Line(*sites, mbit, rtt_ms)
+    a, b = map(Cluster, sites)
+    a.accept(b)
+    return a, b, line
+
+
+@contextmanager
+def limited_sidecar(cluster: Cluster, peer: str) -> Iterator[None]:
+    """Starts the sidecar in a control group of version 1 or 2 with a memory limit."""
+    root = Path("/sys/fs/cgroup")
+    is_v1 = (root / "memory").is_dir()
+    group = (root / "memory" if is_v1 else root) / f"causeway-test-{os.urandom(4).hex()}"
+    group.mkdir()
+    try:
+        (group / ("memory.limit_in_bytes" if is_v1 else "memory.max")).write_text(str(MEMORY_LIMIT))
+        cluster.launcher = ["sh", "-c", f'echo $$ >{group}/cgroup.procs && exec "$@"', "sh"]
+        cluster.start_sidecar(peer)
+        yield
+    finally:
+        if process := cluster.processes.get(APPLICATION):
+            process.kill()
+            process.wait()
+        group.rmdir()
+
+
+def private_mib(cluster: Cluster) -> int:
+    words = Path(f"/proc/{cluster.processes[APPLICATION].pid}/smaps_rollup").read_text().split()
+    return int(words[words.index("Pss_Anon:") + 1]) >> 10
+
+
+def slow_readers() -> None:
+    """Each reader takes several times what its socket can buffer."""
+    a, b, _line = linked(1000, 4)
+    with limited_sidecar(a, "b"), limited_sidecar(b, "a"):
+        wait_for("the first call", partial(call, a.client))
+        readers = [connect(a.client, 15) for _ in range(SLOW_READERS)]
+        for reader in readers:
+            reader.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 64 << 10)
+            reader.sendall(b"%d\n" % ENDLESS)
+        files = [reader.makefile("rb") for reader in readers]
+        peaks = [0, 0]
+        for _ in range(40):
+            for file in files:
+                expect(file.read(len(BLOCK) * 4) == BLOCK * 4, "a reader got wrong data or none")
+            call(a.client)
+            time.sleep(0.5)
+            peaks = list(map(max, peaks, map(private_mib, (a, b))))
+        for reader, file in zip(readers, files):
+            file.close()
+            reader.close()
+        print(f"{SLOW_READERS} readers: client and server had up to {peaks} MiB")
+        wait_for(
+            "the memory is returned",
+            lambda: expect(max(private_mib(a), private_mib(b)) <= 20, "over 20 MiB"),
+        )
+        print(f"afterwards {[private_mib(a), private_mib(b)]} MiB")
+
+
+def p99_ms(connection: socket.socket) -> float:
+    response = connection.makefile("rb")
+    times = []
+    for _ in range(400):
+        began = time.monotonic()
+        connection.sendall(b"1\n")
+        response.read(len(BLOCK))
+        times.append((time.monotonic() - began) * 1000)
+    return statistics.quantiles(times, n=100)[-1]
+
+
+def background() -> None:
+    """32 background downloads beside calls without the mesh."""
+    a, b, line = linked(50, 40)
+    a.start_sidecar("b")
+    b.start_sidecar("a", flags="--background app-b.test")
+    wait_for("the first call", partial(call, a.client))
+    other = connect(a.client, 15, (b.site.private(APPLICATION), SERVER_PORT))
+    alone = p99_ms(other)
+    streams = [Stream(a.client, is_bulk=True) for _ in range(32)]
+    streams[0].wait_for_blocks(200)
+    began = time.monotonic()
+    beside = p99_ms(other)
+    blocks = sum(arrival > began for stream in streams for arrival in stream.arrivals)
+    share = blocks * len(BLOCK) * 8e-6 / (time.monotonic() - began) / line.mbit
+    print(f"{share:.2f} of the line; the p99 of other calls: {alone:.0f} ms, then {beside:.0f} ms")
+    expect(share > 0.75 and beside < alone + 15, "too slow")
+
+
+SCENARIOS: dict[str, Callable[[], None]] = {"slow-readers": slow_readers, "background": background}
