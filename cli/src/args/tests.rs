@@ -227,7 +227,7 @@ fn setting_flags(process: &str) -> BTreeSet<String> {
     let flags =
         root.find_subcommand(process).unwrap().get_arguments().filter_map(clap::Arg::get_long);
     flags
-        .filter(|flag| !["config", "config-text", "check", "no-handover"].contains(flag))
+        .filter(|flag| !["config", "config-text", "check", "detach", "no-handover"].contains(flag))
         .map(str::to_owned)
         .collect()
 }
