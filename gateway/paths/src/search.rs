@@ -127,7 +127,9 @@ impl PathSearch {
                     return Some(SearchOutcome::Recovered);
                 }
                 Some(found) if needs_load(&found) => {
-                    self.trial = Some(PathTrial::start(paths, path, found.rate * 3 / 2));
+                    // senders that have backed off leave a policer with a full bucket
+                    let rate = (found.rate * 6).min(found.peak / 2);
+                    self.trial = Some(PathTrial::start(paths, path, rate));
                     self.stage = SearchStage::Load(found);
                     return None;
                 }
