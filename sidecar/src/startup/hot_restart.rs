@@ -96,6 +96,10 @@ pub(super) fn keeps_connections(control: &ControlClient) -> bool {
 /// Tells systemd, if it runs this process. It would stop the unit when the previous one exits.
 fn become_main_process() {
     if let Err(error) = sd_notify::notify(&[NotifyState::MainPid(std::process::id())]) {
-        tracing::warn!(%error, "cannot tell systemd of the new main process");
+        tracing::warn!(
+            %error,
+            "cannot send MAINPID to systemd, which will stop this unit when the old process exits: \
+             restart the unit"
+        );
     }
 }

@@ -42,7 +42,7 @@ pub(super) enum DeathProof {
 
 /// What was observed about a workload, after [`DeathTracker::take_due`].
 #[derive(Clone, Debug, Default)]
-pub(super) struct Observation {
+pub(super) struct LivenessCheck {
     /// Where its probes come from.
     pub(super) source: Option<SocketAddr>,
     pub(super) is_refused: bool,
@@ -60,7 +60,7 @@ struct TrackedWorkload {
     is_deregistered: bool,
     is_dead: bool,
     /// From the time of its lease. NAT or a firewall may refuse datagrams for an open port.
-    observed: Observation,
+    observed: LivenessCheck,
     /// Hashes of its identity and of its key, each with its own IP address.
     identity: u64,
     key: u64,
@@ -100,7 +100,7 @@ impl DeathTracker {
                 since: now,
                 is_deregistered: false,
                 is_dead: false,
-                observed: Observation::default(),
+                observed: LivenessCheck::default(),
                 identity: self.hasher.hash_one((&row.identity, ip)),
                 key,
                 held: [key; 2],
@@ -135,7 +135,7 @@ impl DeathTracker {
     }
 
     /// A workload to observe now, and what was observed while it had a lease.
-    pub(super) fn take_due(&mut self, now: Instant) -> Option<(WorkloadId, Observation)> {
+    pub(super) fn take_due(&mut self, now: Instant) -> Option<(WorkloadId, LivenessCheck)> {
         while self.next_due()? <= now {
             let (_, workload) = self.schedule.pop_first()?;
             let tracked = self.workloads.get(&workload)?;
@@ -157,7 +157,7 @@ impl DeathTracker {
         &mut self,
         now: Instant,
         workload: WorkloadId,
-        observed: Observation,
+        observed: LivenessCheck,
     ) -> Option<DeathProof> {
         let tracked = self.workloads.get(&workload)?;
         if tracked.is_present {
@@ -170,7 +170,7 @@ impl DeathTracker {
         proof
     }
 
-    fn record_baseline(&mut self, now: Instant, workload: WorkloadId, observed: Observation) {
+    fn record_baseline(&mut self, now: Instant, workload: WorkloadId, observed: LivenessCheck) {
         let Some(tracked) = self.workloads.get_mut(&workload) else { return };
         if tracked.observed.source.is_none() && observed.source.is_some() {
             tracked.held[1] = self.hasher.hash_one((tracked.identity, observed.source));
@@ -198,7 +198,7 @@ impl DeathTracker {
         &self,
         now: Instant,
         tracked: &TrackedWorkload,
-        observed: &Observation,
+        observed: &LivenessCheck,
     ) -> Option<DeathProof> {
         let holder = |hash| self.workloads.get(self.holders.get(&hash)?);
         let successor = |hash| holder(hash).filter(|other| other.is_present);

@@ -1,6 +1,6 @@
 //! Collects the observations that can prove a sidecar's death: of its port and of its pod.
 
-use super::Observation;
+use super::LivenessCheck;
 use crate::{GatewayState, StateChange};
 use causeway_model::WorkloadId;
 use std::convert::Infallible;
@@ -37,7 +37,7 @@ pub(in crate::state) async fn check_continuously(state: GatewayState) -> Infalli
     }
 }
 
-async fn check(state: GatewayState, workload: WorkloadId, earlier: Observation) {
+async fn check(state: GatewayState, workload: WorkloadId, earlier: LivenessCheck) {
     let mut observed = observe_pod(&state, workload, &earlier);
     // Only an address that has echoed a cookie gets a datagram, never one that is merely claimed.
     observed.source = state.forwarder.udp_source(workload).or(earlier.source);
@@ -57,17 +57,21 @@ async fn check(state: GatewayState, workload: WorkloadId, earlier: Observation) 
     }
 }
 
-fn observe_pod(state: &GatewayState, workload: WorkloadId, earlier: &Observation) -> Observation {
+fn observe_pod(
+    state: &GatewayState,
+    workload: WorkloadId,
+    earlier: &LivenessCheck,
+) -> LivenessCheck {
     let live = state.workloads.read();
     let platform = state.platform.read();
     let Some(inventory) = platform.platform.as_ref().map(|platform| &platform.inventory) else {
-        return Observation { instance: earlier.instance.clone(), ..Observation::default() };
+        return LivenessCheck { instance: earlier.instance.clone(), ..LivenessCheck::default() };
     };
     let row = live.presence.get(workload).map(|present| present.row);
     let current = row.and_then(|row| inventory.confirm(&row.identity, row.addresses()));
     let instance = current.map(|pod| &pod.name).or(earlier.instance.as_ref()).cloned();
     let is_deleted = instance.as_ref().is_some_and(|name| inventory.instance(name).is_none());
-    Observation { instance, is_deleted, ..Observation::default() }
+    LivenessCheck { instance, is_deleted, ..LivenessCheck::default() }
 }
 
 /// Whether an empty datagram to `addr` gets ICMP's "port unreachable". Sidecars ignore it.

@@ -4,11 +4,11 @@ use causeway_model::Locality;
 
 const SILENT: WorkloadId = WorkloadId(1);
 
-fn at_port(port: u16, is_refused: bool) -> Observation {
-    Observation { source: Some(([127, 0, 0, 1], port).into()), is_refused, ..Default::default() }
+fn at_port(port: u16, is_refused: bool) -> LivenessCheck {
+    LivenessCheck { source: Some(([127, 0, 0, 1], port).into()), is_refused, ..Default::default() }
 }
 
-fn attach(tracker: &mut DeathTracker, now: Instant, id: u64, key: u8, observed: Observation) {
+fn attach(tracker: &mut DeathTracker, now: Instant, id: u64, key: u8, observed: LivenessCheck) {
     let row = WorkloadRow {
         workload: WorkloadId(id),
         identity: "spiffe://iad.mesh/ns/shop/sa/pay".parse().unwrap(),
@@ -26,7 +26,7 @@ fn attach(tracker: &mut DeathTracker, now: Instant, id: u64, key: u8, observed: 
     assert_eq!(tracker.handle_observation(now, row.workload, observed), None);
 }
 
-fn silent(now: Instant, baseline: Observation) -> DeathTracker {
+fn silent(now: Instant, baseline: LivenessCheck) -> DeathTracker {
     let mut tracker = DeathTracker::default();
     attach(&mut tracker, now, 1, 1, baseline);
     tracker.handle_absent(now, SILENT);
@@ -41,7 +41,7 @@ fn a_refusal_is_proof_only_where_datagrams_were_accepted() {
         (at_port(7, false), at_port(7, false), None),
         (at_port(7, true), at_port(7, true), None),
         (at_port(7, false), at_port(8, true), None),
-        (at_port(7, true), Observation { is_deleted: true, ..at_port(7, true) }, Some(Deleted)),
+        (at_port(7, true), LivenessCheck { is_deleted: true, ..at_port(7, true) }, Some(Deleted)),
     ] {
         let mut tracker = silent(now, before);
         assert_eq!(tracker.handle_observation(now, SILENT, after), expected);
