@@ -35,6 +35,7 @@ mod pool;
 mod preconnect;
 mod protocol_detection;
 mod sessions;
+mod silent_endpoints;
 mod udp;
 mod unresponsive_cluster;
 

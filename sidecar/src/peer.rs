@@ -37,7 +37,8 @@ use causeway_transport::{
     close_reason, peer_chain,
 };
 use causeway_wire::data::{
-    CompressedServices, DataHello, DataMessage, LARGE_PACKETS, RESET_NOTICES, WorkloadDescription,
+    BackgroundServices, CompressedServices, DataHello, DataMessage, LARGE_PACKETS, RESET_NOTICES,
+    WorkloadDescription,
 };
 use causeway_wire::{CloseCode, Message};
 use futures_util::future::Shared;
@@ -85,7 +86,7 @@ pub(crate) struct PeerConnection {
     /// Set if a server in another cluster has services with compression.
     pub(crate) compressed: OnceLock<CompressedServices>,
     /// Set if a server has background services.
-    pub(crate) background: OnceLock<CompressedServices>,
+    pub(crate) background: OnceLock<BackgroundServices>,
     /// The address that a local client says it has.
     pub(crate) claimed_ip: Option<IpAddr>,
     /// What the registry says about that, and when it was asked.
@@ -118,6 +119,8 @@ pub(crate) struct PeerConnection {
     liveness: Mutex<ConnectionLiveness>,
     /// Whether an expected reply from the peer is overdue.
     suspect: watch::Sender<bool>,
+    /// When it last stopped being suspect.
+    recovered_at: Mutex<Option<Instant>>,
     /// The last stream could not be opened because of the stream limit.
     at_stream_limit: AtomicBool,
     /// Another connection to the instance has replaced this one.
@@ -151,7 +154,7 @@ impl PeerConnection {
 
     /// Whether the server wants the traffic of `service` to yield to other traffic.
     pub(crate) fn is_background(&self, service: &ServiceName) -> bool {
-        self.background.get().is_some_and(|services| services.contains(service))
+        self.background.get().is_some_and(|background| background.services.contains(service))
     }
 
     /// The client's addresses; empty if the registry has not confirmed any.
@@ -201,6 +204,7 @@ impl PeerConnection {
             last_used: Mutex::new(now),
             liveness: Mutex::new(liveness),
             suspect: watch::Sender::new(false),
+            recovered_at: Mutex::new(None),
             at_stream_limit: AtomicBool::new(false),
             superseded: AtomicBool::new(false),
             wake: Notify::new(),
@@ -243,6 +247,7 @@ impl PeerConnection {
     /// Sets whether a reply, or a resumed connection's handshake, is overdue.
     pub(crate) fn set_suspect(&self, suspect: bool) {
         if self.suspect.send_replace(suspect) != suspect {
+            *self.recovered_at.lock() = (!suspect).then(Instant::now);
             tracing::debug!(
                 endpoint = %self, doubtful = suspect,
                 "peer connection liveness changed"

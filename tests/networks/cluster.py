@@ -61,12 +61,28 @@ class Cluster:
         )
         self.command(f"export {service}")
 
-    def start_client(self, index: int) -> None:
-        """Starts a sidecar that calls this cluster's own application."""
+    def start_client(self, index: int, peer: str) -> None:
+        """Starts a sidecar that only calls the application of a cluster."""
         self._start(
             index,
             f"""sidecar --zone z1 --token-file {self._token("--account client")}
-            --listen 127.0.0.1:{traffic.MESH_PORT}=app-{self.name}.test:80""",
+            --listen 127.0.0.1:{traffic.MESH_PORT}=app-{peer}.test:80""",
+        )
+
+    def start_http_sidecar(self) -> None:
+        port = f"app-{self.name}.test:80/http"
+        self._start(
+            APPLICATION,
+            f"""sidecar --zone z1 --token-file {self._token(f"--service {port}")}
+            --serve {port}=127.0.0.1:{traffic.SERVER_PORT}""",
+        )
+        self.command(f"export app-{self.name}.test")
+
+    def start_ingress(self, peer: str) -> None:
+        self._start(
+            APPLICATION,
+            f"""ingress --zone z1 --token-file {self._token("--account ingress")}
+            --http 127.0.0.1:{traffic.MESH_PORT}=app-{peer}.test:80""",
         )
 
     def accept(self, inviter: "Cluster", transit: bool = False) -> None:

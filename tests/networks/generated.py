@@ -120,7 +120,7 @@ def expect_import(cluster: Cluster, index: int, peer: str) -> None:
 def expect_causes(pair: list[Cluster], expected: set[str]) -> None:
     for cluster in pair:
         for index in cluster.site.gateways:
-            seen = cluster.causes(index)
+            seen = cluster.causes(index) - {"full-link"}  # downloads fill the line
             expect(seen == expected, f"{cluster.site.host(index)} reports {seen}, not {expected}")
 
 

@@ -1,8 +1,11 @@
 """Many streams that share a sidecar's memory, or a line."""
 
 import os
+import signal
 import socket
 import statistics
+import subprocess
+import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -12,8 +15,8 @@ from pathlib import Path
 from cluster import Cluster
 from line import Line
 from sites import APPLICATION, Site
-from system import expect, wait_for
-from traffic import BLOCK, ENDLESS, SERVER_PORT, Stream, call, connect
+from system import expect, inside, wait_for
+from traffic import BLOCK, ENDLESS, MESH_PORT, SERVER_PORT, Stream, call, connect, http_get
 
 MEMORY_LIMIT = 128 << 20
 SLOW_READERS = 1000
@@ -96,7 +99,7 @@ def background() -> None:
     """32 background downloads beside calls without the mesh."""
     a, b, line = linked(50, 40)
     a.start_sidecar("b")
-    b.start_sidecar("a", flags="--background app-b.test")
+    b.start_sidecar("a", flags="--background app-b.test --background-dscp 8")
     wait_for("the first call", partial(call, a.client))
     other = connect(a.client, 15, (b.site.private(APPLICATION), SERVER_PORT))
     alone = p99_ms(other)
@@ -108,6 +111,63 @@ def background() -> None:
     share = blocks * len(BLOCK) * 8e-6 / (time.monotonic() - began) / line.mbit
     print(f"{share:.2f} of the line; the p99 of other calls: {alone:.0f} ms, then {beside:.0f} ms")
     expect(share > 0.75 and beside < alone + 15, "too slow")
+    line.start_counting("ip dscp cs1")
+    a.site.rule("count", f'oifname "lan-{a.client}" ip dscp cs1 counter')
+    a.site.rule("count", "ip dscp != cs1 udp length > 1000 counter")
+    streams[0].wait_for_blocks(50)
+    on_line, delivered, unmarked = a.site.counters()
+    acks = sum(b.site.counters())
+    print(f"marked bytes: {on_line} on the line, {delivered} after it, {acks} back; {unmarked} not")
+    expect(min(on_line, delivered) > 20 * unmarked and acks > 0, "marks are missing")
 
 
-SCENARIOS: dict[str, Callable[[], None]] = {"slow-readers": slow_readers, "background": background}
+def full_link() -> None:
+    """Four sidecars download through a long queue. Both clusters name them, until they stop."""
+    a, b, line = linked(10, 40)
+    line.configure(queue=250_000)
+    b.start_sidecar("a")
+    clients = range(20, 24)
+    for index in clients:
+        a.site.create_host(index)
+        a.start_client(index, "b")
+        wait_for("the first call", partial(call, a.site.host(index)))
+        Stream(a.site.host(index), is_bulk=True, timeout=600)
+
+    def expect_named(cluster: Cluster) -> None:
+        text = " ".join(cluster.command("diagnose", allowed=1).split())
+        expect("the link from b to a is full" in text and "calling app-b.test" in text, text)
+        print(text)
+
+    for cluster in (b, a):
+        wait_for("the full link is named", partial(expect_named, cluster), 60)
+    for index in clients:
+        a.processes[index].send_signal(signal.SIGSTOP)
+    wait_for("it is free", lambda: expect("full-link" not in a.causes(1) | b.causes(1), "full"))
+
+
+def ingress() -> None:
+    """One download through an ingress, from a service that is 80 ms away."""
+    a, b, line = linked(200, 80)
+    with Path("film").open("wb") as film:
+        film.truncate(1 << 30)
+    with inside(b.client):
+        argv = [sys.executable, "-m", "http.server", "-b", "127.0.0.1", str(SERVER_PORT)]
+        subprocess.Popen(argv, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    b.start_http_sidecar()
+    a.start_ingress("b")
+    wait_for("the first call", lambda: expect("film" in http_get(a.client, MESH_PORT, "/"), "none"))
+    with connect(a.client, 15) as connection, connection.makefile("rb") as response:
+        began = time.monotonic()
+        connection.sendall(b"GET /film HTTP/1.1\r\nHost: film\r\n\r\n")
+        size = sum(len(response.read(1 << 20)) for _ in range(400))
+        share = size * 8e-6 / (time.monotonic() - began) / line.mbit
+    print(f"{size >> 20} MiB at {share:.2f} of the line")
+    expect(share >= 0.8, "too slow")
+
+
+SCENARIOS: dict[str, Callable[[], None]] = {
+    "slow-readers": slow_readers,
+    "background": background,
+    "full-link": full_link,
+    "ingress": ingress,
+}

@@ -86,7 +86,7 @@ def test(seed: int) -> None:
     a.accept(b)
     a.start_sidecar("b")
     b.start_sidecar("a")
-    a.start_client(NEIGHBOR)
+    a.start_client(NEIGHBOR, "a")
     streams = open_streams(a, b)
 
     processes = [(cluster, index) for cluster in (a, b) for index in cluster.processes]

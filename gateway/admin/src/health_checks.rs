@@ -14,6 +14,7 @@ mod disk;
 pub(crate) mod evacuations;
 pub(crate) mod federation;
 pub(crate) mod findings;
+mod full_link;
 pub(crate) mod gateway_names;
 pub(crate) mod host;
 mod imports;

@@ -83,11 +83,9 @@ pub(crate) fn explain(
         PathFault::Throttled(rate) if !report.is_fault_confirmed || rate < 12_500 => {
             "dropped or queued packets under load".to_owned()
         }
-        PathFault::Throttled(rate) => format!(
-            "dropped or queued everything above {}.{} Mbit/s",
-            rate / 125_000,
-            rate / 12_500 % 10
-        ),
+        PathFault::Throttled(rate) => {
+            format!("dropped or queued everything above {}", format_rate(rate))
+        }
     };
     match report.chosen().map(|path| name(replica, forwarder, path)) {
         Some(path) => {
@@ -96,6 +94,10 @@ pub(crate) fn explain(
         }
         None => format!("the default path {fault}, and no other path is better"),
     }
+}
+
+pub(crate) fn format_rate(bytes_per_second: u64) -> String {
+    format!("{}.{} Mbit/s", bytes_per_second / 125_000, bytes_per_second / 12_500 % 10)
 }
 
 fn explain_default(report: &PathChoiceReport) -> &'static str {

@@ -17,7 +17,7 @@ use super::source::{AdmittedSource, SourceClass};
 use super::tables::ForwardingTables;
 use super::transit::{EnvelopeAction, decide_envelope};
 use causeway_transport::forward::{
-    ForwardSocket, ReceiveBatch, ReceivedMessage, SendAddress, SendBatch, SendQueue,
+    ForwardSocket, PacketMarks, ReceiveBatch, ReceivedMessage, SendAddress, SendBatch, SendQueue,
 };
 use causeway_transport::gateway::{LocalPacketQueue, envelope_addr, transit_cluster};
 use causeway_transport::tunnel::{TunnelBatch, is_tunnel_addr};
@@ -169,7 +169,7 @@ impl ForwarderWorker {
         let messages = batches.iter().map(|TunnelBatch { from, stride, data }| ReceivedMessage {
             from: *from,
             to: None,
-            ecn: None,
+            marks: PacketMarks::default(),
             stride: *stride,
             data,
         });
@@ -433,7 +433,7 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
         stride: usize,
         message: &ReceivedMessage<'d>,
     ) {
-        let full = self.worker.local_queue.push(from, local_ip, message.ecn, data, stride);
+        let full = self.worker.local_queue.push(from, local_ip, message.marks.ecn(), data, stride);
         self.counts.own += data.len().div_ceil(stride) as u64 - full;
         self.counts.record_drop(DropReason::QueueFull, full);
     }
@@ -486,7 +486,7 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
             self.counts.record_drop(DropReason::NoPath, data.len().div_ceil(stride) as u64);
             return false;
         };
-        batch.push(to, message.ecn, data, stride);
+        batch.push(to, message.marks, data, stride);
         true
     }
 

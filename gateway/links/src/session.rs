@@ -203,6 +203,7 @@ async fn session(
 ) -> LinkCloseReason {
     // Subscribe before reading any state, so that no change is missed.
     let changes = state.changes.subscribe();
+    let mut statements = StatementExchange::new(state, peer);
     let Some((mut open, have)) = LinkSessionGuard::new(&state.links, peer) else {
         // A new link may not be in the soft state yet. The peer must not think it was removed.
         let exists = state.replica.catalog().link_by_id(peer.cluster.id).is_some();
@@ -219,6 +220,7 @@ async fn session(
     *hello_done = true;
     let skew = clock_skew(hello.unix_time, unix_now());
     let Some(feed) = open.hello_done(&hello.version, skew) else {
+        send_unlink(&mut statements, &queue).await;
         return LinkCloseReason::RemovedLocally;
     };
     tracing::info!(
@@ -250,7 +252,7 @@ async fn session(
         announcer,
         relayed,
         services,
-        statements: StatementExchange::new(state, peer),
+        statements,
         outgoing,
         incoming,
         limits,
@@ -263,7 +265,7 @@ async fn session(
         end => end,
     };
     if matches!(end, LinkCloseReason::RemovedLocally) {
-        session.send_unlink().await;
+        send_unlink(&mut session.statements, &session.queue).await;
     }
     session.meter.skipped(frames.skipped());
     end
@@ -539,12 +541,12 @@ impl LinkSession<'_> {
             None => Err(LinkCloseReason::RemovedLocally),
         }
     }
+}
 
-    /// Tells the peer that this cluster removed the link, and which statements led to that.
-    async fn send_unlink(&mut self) {
-        for message in self.statements.finish().into_iter().chain([Unlink {}.into()]) {
-            let _ = timeout(CLOSE_TIMEOUT, self.queue.send(message)).await;
-        }
+/// Tells the peer that this cluster removed the link, and which statements led to that.
+async fn send_unlink(statements: &mut StatementExchange<'_>, queue: &mpsc::Sender<LinkMessage>) {
+    for message in statements.finish().into_iter().chain([Unlink {}.into()]) {
+        let _ = timeout(CLOSE_TIMEOUT, queue.send(message)).await;
     }
 }
 

@@ -10,11 +10,13 @@ mod backoff;
 mod candidates;
 mod diversion;
 mod meter;
+mod probe_loss;
 mod quality;
 mod recent_maximum;
 mod report;
 mod search;
 mod selector;
+mod standing_queue;
 mod trial;
 
 pub use candidates::{LinkPathCandidate, LinkPathId, LinkPathRoute};
@@ -22,6 +24,7 @@ pub use meter::{PathMeter, SentCounts};
 pub use quality::{PathFault, PathQuality};
 pub use report::{CandidateReport, CandidateRole, PathChoiceReport};
 pub use selector::{PathPlan, PathSelector};
+pub use standing_queue::StandingQueue;
 
 #[cfg(test)]
 mod tests;

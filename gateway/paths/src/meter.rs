@@ -3,6 +3,7 @@
 //! The receiver counts all packets, so the loss is that of the real traffic. Its clock separates
 //! the delay of this direction from that of the other.
 
+use crate::probe_loss::ProbeLoss;
 use crate::quality::PathQuality;
 use crate::recent_maximum::RecentMaximum;
 use causeway_wire::probe::ArrivalReport;
@@ -63,6 +64,7 @@ pub struct PathMeter {
     baseline: Option<(Instant, ArrivalReport)>,
     /// When the first probe after the last reply left, and how many have left.
     unanswered: Option<(Instant, u32)>,
+    pub(crate) probe_loss: ProbeLoss,
 }
 
 impl PathMeter {
@@ -83,6 +85,7 @@ impl PathMeter {
 
     /// Records the verified reply to probe `seq`.
     pub fn on_reply(&mut self, at: Instant, seq: u64, report: ArrivalReport) {
+        self.probe_loss.on_reply(at, seq);
         let Some(index) = self.pending.iter().position(|probe| probe.seq == seq) else { return };
         let Some(probe) = self.pending.drain(..=index).next_back() else { return };
         self.unanswered = None;

@@ -2,6 +2,9 @@
 
 use crate::candidates::LinkPathId;
 use crate::quality::{PathFault, PathQuality};
+use crate::standing_queue::StandingQueue;
+use causeway_model::NodeId;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// What a path is used for.
@@ -41,6 +44,10 @@ pub struct PathChoiceReport {
     pub fault: Option<(PathFault, Duration)>,
     /// Whether that is known to last. Traffic also avoids a path for a while after a short fault.
     pub is_fault_confirmed: bool,
+    /// The recurring loss of probes on the worst default path to each gateway, in percent.
+    pub probe_loss: BTreeMap<NodeId, u8>,
+    /// The outgoing and the incoming queue, if they last.
+    pub queues: [Option<StandingQueue>; 2],
     /// How often traffic has moved because of quality, including its returns.
     pub moves: u64,
     /// For how long no direct path has worked, if one did before.

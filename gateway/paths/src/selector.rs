@@ -8,8 +8,9 @@ use crate::quality::{PathFault, PathQuality};
 use crate::recent_maximum::RecentMaximum;
 use crate::report::{CandidateReport, CandidateRole, PathChoiceReport};
 use crate::search::{Degradation, PathSearch, SearchOutcome};
+use crate::standing_queue::StandingQueues;
 use causeway_model::{Backoff, NodeId};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 /// The time over which the link's rate is measured.
@@ -40,6 +41,7 @@ pub struct PathSelector {
     paths: CandidateSet,
     /// The highest rate on the paths that are in use.
     peak: RecentMaximum<u64>,
+    queues: StandingQueues,
     search: Option<PathSearch>,
     backoff: SearchBackoff,
     diversion: Option<PathDiversion>,
@@ -58,6 +60,7 @@ impl PathSelector {
         Self {
             paths: CandidateSet::new(now),
             peak: RecentMaximum::default(),
+            queues: StandingQueues::default(),
             search: None,
             backoff: SearchBackoff::default(),
             diversion: None,
@@ -91,6 +94,13 @@ impl PathSelector {
             self.peak.record(now, traffic);
         }
         let paths = &self.paths;
+        if traffic >= IDLE_RATE {
+            let measured =
+                paths.working.iter().filter_map(|id| paths.measure(*id, paths.ago(RATE_WINDOW)));
+            if let Some(busiest) = measured.max_by_key(|quality| quality.traffic) {
+                self.queues.record(now, &busiest);
+            }
+        }
         let is_searching = self.search.is_some();
         let ends = |diversion: &mut PathDiversion| {
             !paths.working.contains(&diversion.to)
@@ -218,6 +228,17 @@ impl PathSelector {
         plan
     }
 
+    fn probe_loss(&self) -> BTreeMap<NodeId, u8> {
+        let mut losses = BTreeMap::new();
+        for (id, meter) in &self.paths.meters {
+            if self.paths.default.contains(id) && id.node != NodeId::ANY {
+                let worst = losses.entry(id.node).or_default();
+                *worst = meter.probe_loss.percent(self.paths.now).max(*worst);
+            }
+        }
+        losses
+    }
+
     /// The state as of the last poll.
     pub fn report(&self) -> PathChoiceReport {
         let candidate = |&LinkPathCandidate { id, is_preferred, .. }| {
@@ -238,6 +259,8 @@ impl PathSelector {
                 .diversion
                 .as_ref()
                 .map_or(fault.is_some(), |diversion| diversion.is_confirmed),
+            probe_loss: self.probe_loss(),
+            queues: self.queues.lasting(self.paths.now),
             moves: self.moves,
             direct_lost_for: self
                 .direct_at

@@ -267,3 +267,20 @@ fn a_pause_ends_a_search_and_only_delays_the_move() {
     link.run(5);
     assert_eq!(link.current(), 3);
 }
+
+#[test]
+fn a_queue_is_reported_while_it_lasts_and_random_loss_is_none() {
+    for seed in seeds() {
+        let line = SimulatedHop { buffer: 1_000_000, ..hop(20, 40) };
+        let mut link = SimulatedLink::new(seed, &[line], &[(udp(0), &[0])]);
+        for (window, loss, seconds, is_full) in
+            [(1, 0, 5, false), (300, 0, 5, false), (300, 0, 10, true), (20, 5, 15, false)]
+        {
+            link.window = window;
+            link.hops[0].loss_percent = loss;
+            link.run(seconds);
+            let queues = link.selector.report().queues;
+            assert_eq!(queues.map(|queue| queue.is_some()), [is_full, false], "{window}");
+        }
+    }
+}

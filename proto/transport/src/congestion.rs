@@ -12,13 +12,14 @@ use crate::redundancy::{
     ClosePacket, DuplicationReason, FIRST_FLIGHT_BYTES, MAX_REDUNDANT_IN_FLIGHT, ResendMark,
     TransmitMark, mark_next, resend_period,
 };
+use causeway_wire::data::MAX_BACKGROUND_DSCP;
 use model::{CongestionModel, INITIAL_WINDOW, MIN_WINDOW};
 use outage::OutageAllowance;
 use quinn::Connection;
 use quinn::congestion::{Controller, ControllerFactory};
 use quinn_proto::RttEstimator;
 use std::any::Any;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -26,6 +27,10 @@ use std::time::{Duration, Instant};
 const MAX_SMALL_WRITE: usize = 8 << 10;
 /// An allowance for the packet and frame headers of a write, in bytes.
 const WRITE_OVERHEAD: u64 = 128;
+/// How long a peer may delay an ACK.
+const MAX_ACK_DELAY: Duration = Duration::from_millis(25);
+/// quinn does not pace a window of this size.
+const UNPACED_WINDOW: u64 = 1 << 32;
 
 /// Creates the congestion controller for each connection.
 #[derive(Debug, Default)]
@@ -41,6 +46,7 @@ impl ControllerFactory for CongestionFactory {
             in_flight: 0,
             acked: 0,
             is_seeded: false,
+            tail: None,
         })
     }
 }
@@ -56,6 +62,7 @@ pub(crate) struct CongestionHandle {
     path: OnceLock<Arc<KnownPath>>,
     is_redundant: AtomicBool,
     is_background: AtomicBool,
+    dscp: AtomicU8,
     /// The next packet may exceed the window.
     is_urgent: AtomicBool,
     /// About how many packet bytes the small writes need that were not sent yet.
@@ -104,8 +111,11 @@ impl CongestionHandle {
         !self.is_redundant.swap(true, Relaxed)
     }
 
-    /// Makes the connection yield to other traffic. Returns whether that is new.
-    pub(crate) fn set_background(&self) -> bool {
+    /// Makes it yield to other traffic and mark its packets. Returns whether that is new.
+    pub(crate) fn set_background(&self, dscp: u8) -> bool {
+        if dscp <= MAX_BACKGROUND_DSCP {
+            self.dscp.store(dscp, Relaxed);
+        }
         !self.is_background.swap(true, Relaxed)
     }
 
@@ -139,11 +149,29 @@ struct CongestionController {
     /// The bytes that the current ACK has acknowledged.
     acked: u64,
     is_seeded: bool,
+    /// When the last small write was sent, and its mark, while no ACK has told whether it arrived.
+    tail: Option<(Instant, ResendMark)>,
 }
 
 impl CongestionController {
+    /// The model's window, plus what may exceed it now.
+    fn send_limit(&self) -> u64 {
+        // quinn calls this twice per packet, so read the clock only if the window may be full
+        let window = self.model.window();
+        if self.in_flight + 2 * self.model.mtu() < window {
+            return window;
+        }
+        if self.shared.is_urgent.load(Relaxed) || self.shared.close.get().is_some() {
+            return self.in_flight + 3 * self.model.mtu();
+        }
+        if window < MIN_WINDOW {
+            return window + self.outage.bytes_if_congested(Instant::now(), self.model.mtu());
+        }
+        window + self.outage.bytes(Instant::now(), self.model.mtu())
+    }
+
     /// Which part of a transmit of `bytes` is not bulk data. `None` on a short path.
-    fn resend_mark(&self, now: Instant, bytes: u64) -> Option<ResendMark> {
+    fn resend_mark(&mut self, now: Instant, bytes: u64) -> Option<ResendMark> {
         let expires = now + resend_period(self.shared.min_rtt())?;
         // copies would overload a slow path that is full, and its lost probes cause more failovers
         let is_bulk = self.in_flight > MAX_REDUNDANT_IN_FLIGHT.min(self.model.window() / 2);
@@ -153,6 +181,9 @@ impl CongestionController {
         }
         let written = self.shared.small_writes.swap(0, Relaxed).min(MAX_REDUNDANT_IN_FLIGHT);
         if !is_bulk {
+            if written > 0 {
+                self.tail = Some((now, ResendMark { bytes, expires }));
+            }
             return Some(ResendMark { bytes, expires });
         }
         // small writes have a higher priority, so they are at the start
@@ -176,9 +207,14 @@ impl Controller for CongestionController {
         } else {
             (self.sent < FIRST_FLIGHT_BYTES).then_some(DuplicationReason::FirstFlight)
         };
+        let overdue = self.tail.take_if(|(sent, _)| {
+            now.saturating_duration_since(*sent + MAX_ACK_DELAY) >= self.model.smoothed_rtt
+        });
         mark_next(TransmitMark {
+            overdue: overdue.map(|(_, mark)| mark.expires),
             duplication,
             resend: self.resend_mark(now, bytes),
+            dscp: self.shared.dscp.load(Relaxed),
             close: self.shared.close.get().cloned(),
         });
         self.sent += bytes;
@@ -201,6 +237,7 @@ impl Controller for CongestionController {
         rtt: &RttEstimator,
     ) {
         self.model.smoothed_rtt = rtt.get();
+        self.tail.take_if(|(tail_sent, _)| sent > *tail_sent);
         self.acked += bytes;
         self.outage.on_ack(now, bytes);
         self.model.on_ack(now, sent, bytes, app_limited);
@@ -208,6 +245,9 @@ impl Controller for CongestionController {
 
     fn on_end_acks(&mut self, now: Instant, in_flight: u64, _: bool, _: Option<u64>) {
         self.in_flight = in_flight;
+        if in_flight == 0 {
+            self.tail = None;
+        }
         let ended = self.model.on_end_acks(now, in_flight + std::mem::take(&mut self.acked));
         self.shared.window.store(self.model.window(), Relaxed);
         self.shared.bandwidth.store(self.model.bandwidth(), Relaxed);
@@ -230,18 +270,12 @@ impl Controller for CongestionController {
     }
 
     fn window(&self) -> u64 {
-        // quinn calls this twice per packet, so read the clock only if the window may be full
-        let window = self.model.window();
-        if self.in_flight + 2 * self.model.mtu() < window {
-            return window;
+        let limit = self.send_limit();
+        // quinn would spread the window over the length of the stall
+        if self.model.has_stalled() && self.in_flight + self.model.mtu() < limit {
+            return UNPACED_WINDOW;
         }
-        if self.shared.is_urgent.load(Relaxed) || self.shared.close.get().is_some() {
-            return self.in_flight + 3 * self.model.mtu();
-        }
-        if window < MIN_WINDOW {
-            return window + self.outage.bytes_if_congested(Instant::now(), self.model.mtu());
-        }
-        window + self.outage.bytes(Instant::now(), self.model.mtu())
+        limit
     }
 
     fn clone_box(&self) -> Box<dyn Controller> {
@@ -261,6 +295,26 @@ impl Controller for CongestionController {
 mod tests {
     use super::*;
     use crate::redundancy::take_mark;
+
+    #[test]
+    fn a_probe_repeats_the_last_small_write_once_unless_it_has_arrived() {
+        for in_flight in [0, 700] {
+            let now = Instant::now();
+            let built = Arc::new(CongestionFactory).build(now, 1200).into_any();
+            let mut controller = built.downcast::<CongestionController>().unwrap();
+            controller.shared.min_rtt_us.store(40_000, Relaxed);
+            controller.model.smoothed_rtt = Duration::from_millis(40);
+            controller.shared.on_write(1800);
+            controller.on_sent(now, 1900, 0);
+            let kept = take_mark().resend.unwrap().expires;
+            controller.on_end_acks(now, in_flight, true, None);
+            let overdue = [50, 70, 140].map(|millis| {
+                controller.on_sent(now + Duration::from_millis(millis), 40, 0);
+                take_mark().overdue
+            });
+            assert_eq!(overdue, [None, (in_flight > 0).then_some(kept), None]);
+        }
+    }
 
     #[test]
     fn on_a_long_path_everything_but_bulk_data_is_kept_for_a_failover() {

@@ -63,3 +63,8 @@ pub fn close(connection: &Connection, code: CloseCode, message: &str) {
 pub fn expedite_next_packet(connection: &Connection) {
     CongestionHandle::of(connection).set_urgent();
 }
+
+/// The congestion window in bytes. quinn's statistics also include what may exceed it for a moment.
+pub fn congestion_window(connection: &Connection) -> u64 {
+    CongestionHandle::of(connection).window()
+}

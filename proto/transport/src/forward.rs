@@ -2,11 +2,14 @@
 //!
 //! Only handles sockets and system calls. The forwarder parses packets and decides where they go.
 
+mod marks;
 mod mmsg;
 mod receive;
 mod send;
 
 pub use crate::udp::SOCKET_BUFFER;
+pub use marks::PacketMarks;
+pub(crate) use mmsg::send_run;
 pub use mmsg::{SendAddress, SendStats};
 pub use quinn_udp::EcnCodepoint;
 pub use receive::{ReceiveBatch, ReceivedMessage};
@@ -77,7 +80,7 @@ impl ForwardSocket {
 
     /// Receives without blocking. Returns the number of messages, which may be 0.
     pub fn receive(&self, batch: &mut ReceiveBatch) -> io::Result<usize> {
-        batch.fill(&self.socket, &self.state)
+        batch.fill(&self.socket)
     }
 
     /// Sends one datagram. Fails with `WouldBlock` if the socket buffer is full.
@@ -166,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn batched_datagrams_keep_their_sizes_order_and_ecn() {
+    fn batched_datagrams_keep_their_sizes_order_and_marks() {
         let [a, b] = [
             ForwardSocket::bind_any_port(local(0).ip()).unwrap(),
             ForwardSocket::bind_any_port(local(0).ip()).unwrap(),
@@ -175,8 +178,8 @@ mod tests {
         let tail = vec![7u8; 900];
         let mut queue = SendQueue::new();
         let mut batch = queue.begin();
-        batch.push(b.local_addr(), Some(EcnCodepoint::Ect0), &data, 100);
-        batch.push(b.local_addr(), None, &tail, 900);
+        batch.push(b.local_addr(), PacketMarks::new(8, Some(EcnCodepoint::Ect0)), &data, 100);
+        batch.push(b.local_addr(), PacketMarks::default(), &tail, 900);
         let sent = batch.flush(&a);
         assert_eq!((sent.datagrams, sent.lost), (5, 0));
         let mut received = Vec::new();
@@ -189,15 +192,16 @@ mod tests {
             );
             for message in buffers.iter() {
                 assert_eq!(message.from, a.local_addr());
-                received
-                    .extend(message.data.chunks(message.stride).map(|d| (d.to_vec(), message.ecn)));
+                received.extend(
+                    message.data.chunks(message.stride).map(|d| (d.to_vec(), message.marks)),
+                );
             }
         }
         let sizes: Vec<usize> = received.iter().map(|(d, _)| d.len()).collect();
         assert_eq!(sizes, [100, 100, 100, 40, 900]);
         assert_eq!(received[..4].iter().flat_map(|(d, _)| d.clone()).collect::<Vec<_>>(), data);
-        assert!(received[..4].iter().all(|(_, ecn)| *ecn == Some(EcnCodepoint::Ect0)));
-        assert_eq!(received[4].1, None);
+        assert!(received[..4].iter().all(|(_, marks)| marks.byte() == 0x22));
+        assert_eq!(received[4].1.byte(), 0);
     }
 
     #[test]
@@ -209,9 +213,9 @@ mod tests {
         let data = vec![3u8; 20 * 8900];
         let mut queue = SendQueue::new();
         let mut batch = queue.begin();
-        batch.push(b.local_addr(), None, &data[..7 * 8900], 8900);
-        batch.push(b.local_addr(), None, &data[7 * 8900..14 * 8900], 8900);
-        batch.push(b.local_addr(), None, &data[14 * 8900..], 8900);
+        batch.push(b.local_addr(), PacketMarks::default(), &data[..7 * 8900], 8900);
+        batch.push(b.local_addr(), PacketMarks::default(), &data[7 * 8900..14 * 8900], 8900);
+        batch.push(b.local_addr(), PacketMarks::default(), &data[14 * 8900..], 8900);
         let sent = batch.flush(&a);
         assert_eq!((sent.datagrams, sent.lost), (20, 0));
         assert!(sent.messages >= 3);
@@ -244,7 +248,7 @@ mod tests {
             server.send_to(b"pong", back).unwrap();
             assert_eq!(source(), called, "{wildcard}");
             let mut batch = queue.begin();
-            batch.push(back, Some(EcnCodepoint::Ect0), &[7; 200], 100);
+            batch.push(back, PacketMarks::new(8, Some(EcnCodepoint::Ect0)), &[7; 200], 100);
             assert_eq!(batch.flush(&server).messages, 1);
             assert_eq!(source(), called, "{wildcard}");
         }
@@ -266,9 +270,9 @@ mod tests {
         assert_eq!(from, v4.local_addr());
         let mut queue = SendQueue::new();
         let mut batch = queue.begin();
-        batch.push(from, Some(EcnCodepoint::Ect1), b"pong", 4);
+        batch.push(from, PacketMarks::new(8, Some(EcnCodepoint::Ect1)), b"pong", 4);
         assert_eq!(batch.flush(&group[0]).lost, 0);
         assert_eq!(receive_some(&v4, &mut buffers), 1);
-        assert_eq!(buffers.iter().next().unwrap().ecn, Some(EcnCodepoint::Ect1));
+        assert_eq!(buffers.iter().next().unwrap().marks.ecn(), Some(EcnCodepoint::Ect1));
     }
 }

@@ -30,13 +30,17 @@ pub(crate) enum DuplicationReason {
     Requested,
 }
 
-/// Which copies of a transmit are wanted.
+/// How a transmit is sent, and which copies of it are wanted.
 #[derive(Debug)]
 pub(crate) struct TransmitMark {
     /// Why it is sent twice immediately.
     pub(crate) duplication: Option<DuplicationReason>,
     /// What is sent again after a failover.
     pub(crate) resend: Option<ResendMark>,
+    /// The expiry of a kept transmit that follows it, because its ACK is overdue.
+    pub(crate) overdue: Option<Instant>,
+    /// Its DSCP, or 0.
+    pub(crate) dscp: u8,
     /// Where to keep it, if it closes its connection.
     pub(crate) close: Option<Arc<ClosePacket>>,
 }
@@ -52,7 +56,8 @@ pub(crate) struct ResendMark {
     pub(crate) expires: Instant,
 }
 
-const UNMARKED: TransmitMark = TransmitMark { duplication: None, resend: None, close: None };
+const UNMARKED: TransmitMark =
+    TransmitMark { duplication: None, resend: None, overdue: None, dscp: 0, close: None };
 
 thread_local! {
     static NEXT: Cell<TransmitMark> = const { Cell::new(UNMARKED) };

@@ -228,3 +228,18 @@ async fn an_idle_stream_returns_its_credit_and_continues_later() {
         until("the credit is returned", || path.budget.credited() == 0).await;
     }
 }
+
+#[tokio::test]
+async fn a_steady_reader_of_small_messages_sends_little_credit() {
+    let path = LongPath::new(256 << 20, STREAM_CREDIT).await;
+    *path.gateway.delay.lock().unwrap() = Duration::ZERO;
+    let (mut numbers, mut recv) = path.transfer().await;
+    let mut ticks = tokio::time::interval(Duration::from_millis(4));
+    for offset in (0..MIB).step_by(1024) {
+        ticks.tick().await;
+        numbers.write(offset + 1024).await.unwrap();
+        verify(&mut recv, offset, offset + 1024).await.unwrap();
+    }
+    let messages = path.server.sent_stream_frames();
+    assert!(messages < 64, "{messages}");
+}

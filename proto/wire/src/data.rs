@@ -49,6 +49,8 @@ pub const STREAM_CREDIT: u16 = 7;
 
 /// The limit of a stream before its first [`StreamCredit`], in bytes.
 pub const INITIAL_CREDIT: u64 = 32 << 10;
+/// The highest DSCP of background traffic. The range includes LE (1), CS1 (8) and AF11 to AF13.
+pub const MAX_BACKGROUND_DSCP: u8 = 15;
 
 /// The most services in [`CompressedServices`].
 pub const MAX_COMPRESSED_SERVICES: usize = 64;
@@ -310,11 +312,16 @@ pub struct StreamCredit {
 pub struct BackgroundServices {
     /// They are listed like those with compression.
     pub services: CompressedServices,
+    /// The DSCP of their packets.
+    pub dscp: u8,
 }
 
 /// The client uses this connection for those services. Sent on the control stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct BackgroundRequest;
+pub struct BackgroundRequest {
+    /// The DSCP that the server has named.
+    pub dscp: u8,
+}
 
 messages! {
     /// Messages between sidecars, sent before any application data.

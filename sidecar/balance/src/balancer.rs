@@ -422,6 +422,11 @@ impl<K: Copy + Ord> Balancer<K> {
             .is_none_or(|endpoint| endpoint.outlier.is_active() || endpoint.outlier.is_due(now))
     }
 
+    /// The endpoints of recent choices.
+    pub fn keys(&self) -> impl Iterator<Item = K> {
+        self.endpoints.keys().copied()
+    }
+
     /// Number of endpoints that are ejected or awaiting a trial.
     pub fn ejected(&self) -> usize {
         self.endpoints.values().filter(|endpoint| !endpoint.outlier.is_active()).count()

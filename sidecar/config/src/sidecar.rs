@@ -132,6 +132,8 @@ settings! {
         pub compression: Vec<ServiceName> = list("SERVICE"),
         /// A served service whose traffic only uses the spare capacity of a link; repeatable.
         pub background: Vec<ServiceName> = list("SERVICE"),
+        /// The DSCP of that traffic, such as 1 (LE) or 8 (CS1); at most 15.
+        pub background_dscp: u8 = value("N", 0).range(0, causeway_wire::data::MAX_BACKGROUND_DSCP),
         /// Additional CAs (PEM) for fetching the keys of JWT issuers.
         pub issuer_ca_file: Option<PathBuf> = path("FILE"),
         /// istio adds Istio's standard metrics to /metrics.

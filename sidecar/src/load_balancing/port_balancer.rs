@@ -9,6 +9,7 @@ use causeway_balance::{
 use causeway_model::{PortKey, ServiceName};
 use causeway_policy::route::CompiledRule;
 use parking_lot::{Mutex, MutexGuard};
+use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -173,6 +174,11 @@ impl PortBalancer {
     /// Whether `target` may be dialed ahead of demand.
     pub(crate) fn may_connect(&self, target: PeerTarget) -> bool {
         self.balancer.lock().may_connect(target, Instant::now())
+    }
+
+    /// The endpoints that recent calls could choose from.
+    pub(crate) fn endpoints(&self) -> BTreeSet<PeerTarget> {
+        self.balancer.lock().keys().collect()
     }
 
     pub(super) fn record_accepted(&self, target: PeerTarget, took: Duration) {

@@ -20,6 +20,8 @@ pub(super) const ROUND_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50)
 pub(super) struct FailedAttempts {
     /// The failure to report.
     pub(super) failure: OutboundError,
+    /// Whether it is safe to try again.
+    pub(super) retryable: bool,
     /// Every sidecar tried was reachable, but its application was down or draining.
     pub(super) all_absent: bool,
 }
@@ -77,7 +79,7 @@ impl AttemptRound {
                 reason = %failure.reason(), %failure,
                 "the attempt failed, and must not be repeated on another endpoint"
             );
-            return Err(FailedAttempts { failure, all_absent: false });
+            return Err(FailedAttempts { failure, retryable, all_absent: false });
         }
         tracing::debug!(reason = %failure.reason(), %failure, "the attempt failed");
         let is_lost = matches!(failure, OutboundError::Connection { .. });

@@ -5,6 +5,7 @@ use super::dial::PeerConnector;
 use super::endpoint_selection::EndpointPicker;
 use super::http::{ExternalAuthorizer, RequestProxy};
 use super::open_stream::StreamConnector;
+use super::silent_endpoints::SilentEndpoints;
 use super::unresponsive_cluster::ClusterFailover;
 use super::{ConnectionProxy, FlowProxy, OutboundAdmission, PeerPool, Preconnector};
 use crate::config::SidecarConfig;
@@ -12,6 +13,7 @@ use crate::load_balancing::LoadBalancers;
 use crate::peer::{MeshMembership, SpareWindows};
 use crate::routing::OutboundRouting;
 use causeway_control::BalancingWatch;
+use causeway_model::Defaults;
 use causeway_runtime::Tasks;
 use causeway_transport::OverlayEndpoint;
 use std::sync::Arc;
@@ -26,6 +28,7 @@ pub(crate) struct OutboundBuilder {
     pub(crate) routing: Arc<OutboundRouting>,
     pub(crate) balancing: BalancingWatch,
     pub(crate) gateway_alive: watch::Receiver<bool>,
+    pub(crate) defaults: watch::Receiver<Defaults>,
     /// How many services may be kept connected.
     pub(crate) preconnects: usize,
     /// Between 0 and 1, for the balancers' jitter.
@@ -66,6 +69,7 @@ impl OutboundBuilder {
         let streams = Arc::new(StreamConnector::new(
             picker,
             failover,
+            SilentEndpoints::new(pool.clone(), self.defaults, limits.max_connections),
             pool.clone(),
             membership.svid.clone(),
             admission.metrics.compression.clone(),

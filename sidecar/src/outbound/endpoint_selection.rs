@@ -412,7 +412,7 @@ impl EndpointPicker {
     /// Ends a `round` that has no endpoints or attempts left.
     pub(super) fn end_round(&self, round: AttemptRound, route: &OutboundRoute) -> FailedAttempts {
         let all_absent = round.all_absent && round.failure.is_some();
-        FailedAttempts { failure: self.explain(round.failure, route), all_absent }
+        FailedAttempts { failure: self.explain(round.failure, route), retryable: true, all_absent }
     }
 
     /// Waits for `pause` after a round in which all applications were down, as during a rolling

@@ -2,6 +2,7 @@
 //! awaits the peer's reply.
 
 use super::attempts::{AttemptRound, EndpointAttempt, FailedAttempts, ROUND_BACKOFF};
+use super::candidates::CandidateSelector;
 use super::dial::EarlyUse;
 use super::endpoint_selection::{EndpointPicker, PeerAccess};
 use super::error::{
@@ -9,6 +10,7 @@ use super::error::{
 };
 use super::opener::{OptimisticData, StreamOpener};
 use super::pool::PeerPool;
+use super::silent_endpoints::{SilentEndpoints, WaitPermit};
 use super::unresponsive_cluster::ClusterFailover;
 use crate::access_log::{AccessLogEntry, AwaitedStep, ByteMeter};
 use crate::load_balancing::ByteCounting;
@@ -25,15 +27,17 @@ use causeway_wire::Message;
 use causeway_wire::data::{
     CompressionStart, DataMessage, REQUEST_ACCEPT_DELAY, StreamAnswer, StreamHeader,
 };
+use causeway_wire::view::ServiceView;
 use std::future::pending;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep_until};
 
 /// Opens streams to services on behalf of the workload.
 pub(super) struct StreamConnector {
     picker: Arc<EndpointPicker>,
     failover: ClusterFailover,
+    silent: SilentEndpoints,
     pool: PeerPool,
     svid: SvidSource,
     compression: CompressionMetrics,
@@ -43,11 +47,12 @@ impl StreamConnector {
     pub(super) fn new(
         picker: Arc<EndpointPicker>,
         failover: ClusterFailover,
+        silent: SilentEndpoints,
         pool: PeerPool,
         svid: SvidSource,
         compression: CompressionMetrics,
     ) -> Self {
-        Self { picker, failover, pool, svid, compression }
+        Self { picker, failover, silent, pool, svid, compression }
     }
 
     /// The workload's current identity.
@@ -66,23 +71,53 @@ impl StreamConnector {
         route: &mut OutboundRoute,
         access: &mut AccessLogEntry,
     ) -> Result<O::Opened, OutboundError> {
-        let deadline = self.picker.connect_deadline();
-        access.await_step(AwaitedStep::Local(ReasonCode::NoEndpoint));
-        self.picker.wait_for_endpoints(route, deadline).await?;
+        let mut permit = None;
+        let mut deadline = self.wait_for_endpoints::<O>(route, access, &mut permit).await?;
         let mut round = 0;
         loop {
-            let failure = match Box::pin(self.try_endpoints(opener, route, access, deadline)).await
-            {
-                Err(FailedAttempts { failure, all_absent: true }) => failure,
-                ended => return ended.map_err(|failed| failed.failure),
-            };
-            access.await_step(AwaitedStep::Local(failure.reason()));
-            let pause = ROUND_BACKOFF.delay_after(round);
-            if O::UDP || !self.picker.wait_for_next_round(route, pause, deadline).await {
+            let FailedAttempts { failure, retryable, all_absent } =
+                match Box::pin(self.try_endpoints(opener, route, access, deadline)).await {
+                    Ok(opened) => return Ok(opened),
+                    Err(failed) => failed,
+                };
+            if O::UDP || !retryable {
                 return Err(failure);
             }
-            round += 1;
+            if all_absent {
+                access.await_step(AwaitedStep::Local(failure.reason()));
+                let pause = ROUND_BACKOFF.delay_after(round);
+                if !self.picker.wait_for_next_round(route, pause, deadline).await {
+                    return Err(failure);
+                }
+                round += 1;
+            } else if Box::pin(self.silent.wait_for_next_round(&failure, route, &mut permit)).await
+            {
+                deadline = self.wait_for_endpoints::<O>(route, access, &mut permit).await?;
+            } else {
+                return Err(failure);
+            }
         }
+    }
+
+    /// Waits until there is an endpoint to try, and returns the deadline for that.
+    async fn wait_for_endpoints<'a, O: StreamOpener>(
+        &'a self,
+        route: &mut OutboundRoute,
+        access: &mut AccessLogEntry,
+        permit: &mut WaitPermit<'a>,
+    ) -> Result<Instant, OutboundError> {
+        let has_healthy =
+            |view: &Arc<ServiceView>| CandidateSelector::has_healthy(view, route.port);
+        if route.view.borrow_and_update().as_ref().is_some_and(has_healthy) {
+            return Ok(self.picker.connect_deadline());
+        }
+        access.await_step(AwaitedStep::Local(ReasonCode::NoEndpoint));
+        if !O::UDP {
+            Box::pin(self.silent.wait_for_lease(route, permit)).await;
+        }
+        let deadline = self.picker.connect_deadline();
+        Box::pin(self.picker.wait_for_endpoints(route, deadline)).await?;
+        Ok(deadline)
     }
 
     /// Makes one round of attempts: pick an endpoint, connect, open a stream.
@@ -97,15 +132,19 @@ impl StreamConnector {
         let mut round = AttemptRound::new(balancer, opener.avoided(), deadline);
         round.pinned = opener.pinned();
         let counting = if O::UDP { ByteCounting::Batched } else { ByteCounting::Live };
-        while let Some((peer_access, attempt)) =
+        while let Some((peer_access, mut attempt)) =
             self.picker.pick_endpoint(&mut round, opener.session(), counting, route, access)
         {
             // boxed, so that the state for opening is freed afterwards
             let opened = Box::pin(async {
                 let tried = &mut round.tried;
+                let dials = matches!(peer_access, PeerAccess::Dial(..));
                 let peer = self
                     .connect(peer_access, opener.early_use(), &attempt, tried, route, access)
                     .await?;
+                if dials {
+                    self.silent.on_dialed(&mut attempt);
+                }
                 self.open_stream(opener, &peer, &attempt, tried, route, access).await
             });
             match opened.await {
@@ -189,8 +228,7 @@ impl StreamConnector {
         });
         let may_abandon = attempt.may_abandon && opener.is_retryable();
         let result = {
-            let opened =
-                pin!(send_header(opener, peer, attempt, began, route, access, &self.compression));
+            let opened = pin!(send_header(opener, peer, attempt, began, route, access, self));
             match sidecar {
                 Some(peer) => {
                     self.failover
@@ -318,7 +356,7 @@ async fn send_header<O: StreamOpener>(
     began: Instant,
     route: &OutboundRoute,
     access: &AccessLogEntry,
-    compression: &CompressionMetrics,
+    connector: &StreamConnector,
 ) -> Result<O::Opened, OpenAttemptError> {
     let until = attempt.until(began);
     let (mut halves, lease) = open_halves(peer, attempt, until).await?;
@@ -327,7 +365,7 @@ async fn send_header<O: StreamOpener>(
         && sidecar.compressed.get().is_some_and(|services| services.contains(&route.service))
         && let Ok(start) = DataMessage::from(CompressionStart).to_frame()
     {
-        halves.0.compress(Some(start), compression.counters(&route.service));
+        halves.0.compress(Some(start), connector.compression.counters(&route.service));
         tracing::debug!("compressing the stream");
         halves.1.decompress();
     }
@@ -339,11 +377,21 @@ async fn send_header<O: StreamOpener>(
         deadline_ms: millis_until(until),
     };
     let opened = opener.open(halves, lease, &header, &access.meter, attempt.may_abandon);
-    timeout_at(attempt.deadline, opened).await.unwrap_or_else(|_| {
-        let failure =
-            OutboundError::Timeout { what: "the service did not respond", limit: attempt.limit };
-        Err(OpenAttemptError { failure, retryable: false })
-    })
+    let overdue = async {
+        match O::UDP {
+            true => sleep_until(attempt.deadline).await,
+            false => connector.silent.wait_overdue(peer, attempt, began, route).await,
+        }
+    };
+    tokio::select! {
+        biased;
+        opened = opened => opened,
+        () = overdue => {
+            let what = "the service did not respond";
+            let failure = OutboundError::Timeout { what, limit: attempt.limit };
+            Err(OpenAttemptError { failure, retryable: false })
+        }
+    }
 }
 
 /// Opens a new stream to `peer`. At the stream limit it waits until `until`, or fails fast if there

@@ -194,9 +194,19 @@ impl PeerPool {
 
     /// The open connections of all workers.
     pub(crate) fn peers(&self) -> Vec<Arc<PeerConnection>> {
+        self.peers_where(|_| true)
+    }
+
+    /// Those to the targets that `select` accepts.
+    pub(super) fn peers_where(
+        &self,
+        select: impl Fn(PeerTarget) -> bool,
+    ) -> Vec<Arc<PeerConnection>> {
         let mut peers = Vec::new();
         for state in self.state.iter() {
-            peers.extend(state.lock().slots.values().filter_map(PeerSlot::peer).cloned());
+            let slots = &state.lock().slots;
+            let selected = slots.iter().filter(|((target, _), _)| select(*target));
+            peers.extend(selected.filter_map(|(_, slot)| slot.peer()).cloned());
         }
         peers.retain(|peer| peer.is_open());
         peers

@@ -47,8 +47,10 @@ impl ClusterFailover {
             .dial_class(dial, TrafficClass::Background, EarlyUse::Never, attempt, route)
             .await?;
         // a gateway may have picked another endpoint
-        if peer.is_background(&route.service) {
-            peer.readers.flow_control().request_background();
+        if let Some(background) = peer.background.get()
+            && peer.is_background(&route.service)
+        {
+            peer.readers.flow_control().request_background(background.dscp);
         }
         Ok(peer)
     }

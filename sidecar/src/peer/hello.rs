@@ -38,7 +38,7 @@ pub(crate) struct HelloDetails {
     pub(crate) locality: Option<Arc<Locality>>,
     pub(crate) description: Option<Arc<WorkloadDescription>>,
     pub(crate) compressed: Option<CompressedServices>,
-    pub(crate) background: Option<CompressedServices>,
+    pub(crate) background: Option<BackgroundServices>,
 }
 
 /// Why the hello exchange failed.
@@ -155,7 +155,8 @@ fn compressed_services(own: &MeshMembership) -> Option<DataMessage> {
 
 fn background_services(own: &MeshMembership) -> Option<DataMessage> {
     let services = CompressedServices::new(&own.background);
-    (!own.background.is_empty()).then(|| BackgroundServices { services }.into())
+    (!own.background.is_empty())
+        .then(|| BackgroundServices { services, dscp: own.background_dscp }.into())
 }
 
 /// Server side: receives and validates the client's hello, raises its limits to those of
@@ -223,7 +224,7 @@ async fn receive_details(recv: &mut RecvStream) -> HelloDetails {
         details.compressed = Some(services);
         next = read_frame(recv, MAX_STREAM_HEADER).await;
     }
-    if let Ok(DataMessage::BackgroundServices(BackgroundServices { services })) = next {
+    if let Ok(DataMessage::BackgroundServices(services)) = next {
         details.background = Some(services);
     }
     details

@@ -4,6 +4,7 @@ use super::PeerConnection;
 use causeway_runtime::clock::next_tick;
 use causeway_transport::{Overlay, expedite_next_packet};
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
@@ -17,6 +18,8 @@ const SUSPECT_LIVENESS_INTERVAL: Duration = Duration::from_millis(100);
 const OUTAGE_KEEP_ALIVE: Duration = Duration::from_secs(1);
 /// How long a peer without a lease may take to respond, beyond two round trips.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(200);
+/// How long a peer may need after a silence to reach its gateways and be listed again.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl PeerConnection {
     /// Sends keep-alives and keeps the suspect state up to date. `keep_alive` is their interval
@@ -98,6 +101,24 @@ impl PeerConnection {
             if silence.max(before) > keep_alive {
                 self.send_outage_probe();
             }
+        }
+    }
+
+    /// Whether the peer is silent, or may still be recovering from that.
+    pub(crate) fn was_silent(&self) -> bool {
+        self.is_suspect()
+            || self.recovered_at.lock().is_some_and(|at| at.elapsed() < RECOVERY_TIMEOUT)
+    }
+
+    /// Waits until the peer responds and has had time to recover, or the connection ends.
+    pub(crate) async fn wait_response(self: &Arc<Self>) {
+        let _active = self.lease();
+        let received = self.received();
+        if !self.is_suspect() {
+            self.send_keep_alive();
+        }
+        while self.is_open() && (self.was_silent() || self.received() == received) {
+            sleep(LIVENESS_INTERVAL).await;
         }
     }
 

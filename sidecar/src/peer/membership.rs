@@ -33,6 +33,7 @@ pub(crate) struct MeshMembership {
     pub(crate) compressed: Vec<ServiceName>,
     /// Its services whose traffic yields to other traffic.
     pub(crate) background: Vec<ServiceName>,
+    pub(crate) background_dscp: u8,
     /// Addresses at which sidecars of the same cluster can reach it directly.
     pub(crate) direct_addrs: Vec<SocketAddr>,
     /// Its certificate.

@@ -196,6 +196,7 @@ impl DataPathBuilder<'_> {
             locality: self.control.locality(),
             description: self.config.description(),
             background: self.config.background.clone(),
+            background_dscp: self.config.background_dscp,
             compressed: self.config.compression.clone(),
             direct_addrs: self.direct.clone(),
             svid: self.control.svid(),
@@ -271,6 +272,7 @@ impl DataPathBuilder<'_> {
             routing,
             balancing: self.control.addresses().balancing(),
             gateway_alive: self.overlay.any_alive(),
+            defaults: self.control.defaults(),
             preconnects: if self.config.preconnect { MAX_PRECONNECTS } else { 0 },
             random: rand::random(),
         };

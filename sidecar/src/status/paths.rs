@@ -4,7 +4,7 @@ use crate::peer::{PeerConnection, valid_until};
 use causeway_identity::MAX_CLOCK_SKEW;
 use causeway_model::TrustDomain;
 use causeway_runtime::clock::unix_secs;
-use causeway_transport::ConnectionStats;
+use causeway_transport::{ConnectionStats, congestion_window};
 use causeway_wire::telemetry::PeerPathStatus;
 use rustc_hash::FxHashMap;
 use std::cmp::Reverse;
@@ -134,7 +134,7 @@ impl PathHistory {
                 is_direct,
                 rtt_us: u32::try_from(stats.path.rtt.as_micros()).unwrap_or(u32::MAX),
                 loss_per_mille: recent.loss_per_mille(),
-                congestion_window: stats.path.cwnd,
+                congestion_window: congestion_window(&peer.connection),
                 mtu,
                 peer_expires_at: self.peer_expires_at,
             },

@@ -236,6 +236,7 @@ impl Setup<'_> {
             locality: self.cluster.facts.locality.clone(),
             description: config.description(),
             background: config.background.clone(),
+            background_dscp: config.background_dscp,
             compressed: config.compression.clone(),
             direct_addrs: self.direct.then(|| overlay.local_addr()).into_iter().collect(),
             svid: svid.clone(),
@@ -279,6 +280,7 @@ impl Setup<'_> {
             spare_windows: spare_windows.clone(),
             routing,
             balancing: platform.balancing.subscribe(),
+            defaults: defaults.subscribe(),
             admission: OutboundAdmission {
                 limits: config.limits.clone(),
                 metrics: metrics.clone(),

@@ -111,7 +111,7 @@ fn remove_partial_views(causes: &mut Vec<DiagnosedCause>) {
     causes.retain(|cause| {
         let is_throttled = throttled.contains(&cause.location);
         match reason_of(cause) {
-            Reason::PacketLoss | Reason::SlowPath => !is_throttled,
+            Reason::FullLink | Reason::PacketLoss | Reason::SlowPath => !is_throttled,
             // an exhausted policer still passes small packets
             Reason::MtuTooSmall => !is_throttled || cause.severity == Severity::Critical,
             Reason::UdpBlocked => !is_throttled && !too_small.contains(&cause.location),

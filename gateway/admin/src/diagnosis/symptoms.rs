@@ -188,6 +188,8 @@ fn explains(
             is_same_service && starts.is_some_and(|(a, b)| a.abs_diff(b) <= SAME_START_SECS)
         }
         (PacketLoss | ThrottledPath | SlowPath, SlowService) => is_behind_link,
+        // probes cross both directions
+        (FullLink, PacketLoss) => is_same_place || is_behind_link && here.cluster == there.name,
         (UnlinkedCluster, UnknownService) => {
             other.affected.iter().any(|caller| root.affected.contains(caller))
         }

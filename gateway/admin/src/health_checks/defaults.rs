@@ -18,7 +18,7 @@ pub(super) fn check(state: &GatewayState) -> Vec<CheckResult> {
     let current = catalog.defaults();
     let mut checks = vec![agreement(current, &defaults::settings(&state.replica, &catalog))];
     let pending = CHANGES.iter().filter(|change| change.since > current);
-    checks.extend(pending.map(|change| preview(change, &(change.affected)(state))));
+    checks.extend(pending.map(|change| preview(change, change.affected.map(|list| list(state)))));
     checks
 }
 
@@ -45,9 +45,12 @@ fn agreement(current: Defaults, settings: &BTreeMap<NodeId, Option<Defaults>>) -
     warning(NAME, seen, cause, fix)
 }
 
-fn preview(change: &DefaultsChange, affected: &BTreeSet<String>) -> CheckResult {
+fn preview(change: &DefaultsChange, affected: Option<BTreeSet<String>>) -> CheckResult {
     let DefaultsChange { since, name, effect, .. } = change;
     let name = format!("{NAME} {since}: {name}");
+    let Some(affected) = affected else {
+        return ok(name, format!("would apply to all sidecars: {effect}; {}", change.preparation));
+    };
     if affected.is_empty() {
         return ok(name, format!("would affect nothing here: {effect}"));
     }
@@ -83,7 +86,7 @@ mod tests {
     #[test]
     fn a_long_list_is_cut() {
         let affected = (0..MAX_AFFECTED + 3).map(|number| format!("s{number}.shop")).collect();
-        assert!(preview(&CHANGES[0], &affected).seen.ends_with(".shop and 3 more"));
+        assert!(preview(&CHANGES[0], Some(affected)).seen.ends_with(".shop and 3 more"));
     }
 
     #[test]

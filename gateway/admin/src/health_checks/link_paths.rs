@@ -15,7 +15,7 @@ pub(super) const PARTIAL_PORTS_CAUSE: &str = "some of this gateway's source port
 pub(super) const PARTIAL_PORTS_FIX: &str = "allow UDP from every source port of this host";
 /// A gateway that can reach this one sends a probe or another packet within this time.
 pub(super) const HEARD_WITHIN: Duration = Duration::from_millis(1500);
-/// Heartbeat loss is reported from here on. The 40 heartbeats of 20 s cannot measure much less.
+/// Loss is reported from here on. The few probes of a quiet link cannot measure much less.
 pub(super) const HEAVY_LOSS_PERCENT: u8 = 10;
 
 /// The state of a link as observed by this gateway.
@@ -47,7 +47,7 @@ pub(super) struct LinkObservation<'a> {
     pub(super) via: &'a [String],
     /// The peer's gateways from which packets arrived within [`HEARD_WITHIN`].
     pub(super) heard: &'a [NodeId],
-    /// The peer's gateways with heavy, recurring heartbeat loss, and that loss in percent.
+    /// The peer's gateways with heavy, recurring loss, and that loss in percent.
     pub(super) lossy: &'a [(NodeId, u8)],
     /// Whether a live sibling has a path to the peer, and so can forward this gateway's packets.
     pub(super) sibling_reaches: bool,
@@ -246,7 +246,7 @@ pub(super) fn heavy_loss(observed: &LinkObservation<'_>) -> Option<CheckResult> 
     let (node, percent) = observed.lossy.iter().max_by_key(|(_, percent)| percent)?;
     let cluster = observed.cluster;
     let cause = format!(
-        "{percent} % of the heartbeats to or from gateway {node} ({cluster}) were lost in the last \
+        "{percent} % of the probes to or from gateway {node} ({cluster}) were lost in the last \
          20 s: the path is congested, rate-limited or faulty"
     );
     let fix = format!(

@@ -1,8 +1,8 @@
 //! Gathers what this gateway observes of each link, and locates the causes.
 
-use super::Reason;
 use super::findings::{CheckFindings, local, location, set_age};
 use super::link_paths::{self, HEARD_WITHIN, HEAVY_LOSS_PERCENT, LinkObservation};
+use super::{Reason, full_link};
 use crate::path_choice;
 use causeway_api::check::warning;
 use causeway_api::{CheckResult, LinkState, LocationKind};
@@ -13,6 +13,7 @@ use causeway_gateway_state::{ClusterReplica, GatewayState, LinkedCluster};
 use causeway_links::path_health::{GatewayId, PairConnectivity};
 use causeway_model::NodeId;
 use causeway_paths::{PathChoiceReport, PathFault};
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 /// The parts of a [`LinkObservation`] that come from the control connections.
@@ -21,7 +22,7 @@ struct LinkControlView {
     sessions: usize,
     services: usize,
     pairs: Vec<PairConnectivity>,
-    lossy: Vec<(NodeId, u8)>,
+    heartbeat_loss: BTreeMap<NodeId, u8>,
     sibling_connected: bool,
     dial_failure: Option<LinkDialFailure>,
 }
@@ -29,13 +30,12 @@ struct LinkControlView {
 impl LinkControlView {
     fn new(peer: &LinkedCluster, own: GatewayId, now: Instant) -> Self {
         let health = &peer.health;
-        let loss = health.recurring_loss(now).into_iter();
         let mut all_pairs = health.pair_statuses(now).into_iter();
         Self {
             sessions: peer.sessions.values().filter(|count| **count > 0).count(),
             services: peer.imports.retained(None).count(),
             pairs: health.pairs(now).into_iter().filter_map(|(_, pair)| pair.verdict).collect(),
-            lossy: loss.filter(|(_, percent)| *percent >= HEAVY_LOSS_PERCENT).collect(),
+            heartbeat_loss: health.recurring_loss(now),
             sibling_connected: all_pairs
                 .any(|(a, b, status)| a != own && b != own && status == PairConnectivity::Up),
             dial_failure: health.dial_failure().cloned(),
@@ -82,18 +82,29 @@ pub(super) fn check(state: &GatewayState, now: Instant, found: &mut CheckFinding
             pairs: &control.pairs,
             via: &links::via(state, cluster),
             heard: &state.forwarder.heard_from(cluster, HEARD_WITHIN),
-            lossy: &control.lossy,
+            lossy: &lossy_gateways(&choice, control.heartbeat_loss),
             sibling_reaches: reached_by.get(&cluster).is_some_and(|by| by.iter().any(is_alive)),
             sibling_connected: control.sibling_connected,
             dial_failure: control.dial_failure.as_ref(),
         };
         add_causes(&state.replica, &observed, found);
         add_path_fault(&state.replica, &state.forwarder, &observed, &choice, found);
+        full_link::check(state, &link.peer, &choice, found);
         if let Some(check) = choice.direct_lost_for.and_then(|time| lost_direct(&observed, time)) {
             let at = local(&state.replica, LocationKind::Link, observed.cluster);
             set_age(found.add(Reason::DirectPathDown, &at, check), choice.direct_lost_for);
         }
     }
+}
+
+/// Heartbeats stand in where path selection measures nothing: older gateways, and transit.
+fn lossy_gateways(
+    choice: &PathChoiceReport,
+    mut heartbeat_loss: BTreeMap<NodeId, u8>,
+) -> Vec<(NodeId, u8)> {
+    heartbeat_loss.retain(|node, _| !choice.probe_loss.contains_key(node));
+    let all = choice.probe_loss.clone().into_iter().chain(heartbeat_loss);
+    all.filter(|(_, percent)| *percent >= HEAVY_LOSS_PERCENT).collect()
 }
 
 /// Reports transit that replaces a direct path. After a day, that counts as intended.

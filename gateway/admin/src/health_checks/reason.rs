@@ -52,6 +52,7 @@ reasons! {
     DirectPathDown = "direct-path-down", Network,
         "uses transit because its direct path has failed";
     UdpBlocked = "udp-blocked", Network, "uses TCP because UDP is blocked";
+    FullLink = "full-link", Network, "is full";
     PacketLoss = "packet-loss", Network, "loses packets";
     ThrottledPath = "throttled-path", Network, "has a path that limits the rate";
     SlowPath = "slow-path", Network, "has a path that delays packets";

@@ -23,13 +23,15 @@ pub(super) struct StatementExchange<'h> {
 
 impl<'h> StatementExchange<'h> {
     pub(super) fn new(state: &'h GatewayState, peer: &'h LinkedGateway) -> Self {
-        Self {
+        let mut exchange = Self {
             inbox: &state.links.statements,
             peer,
             catalog: state.replica.registry.watch(),
             gossip: StatementGossip::default(),
             members: None,
-        }
+        };
+        exchange.update_members(&state.replica.catalog());
+        exchange
     }
 
     /// Waits until there may be new statements. Those that change no link cause no other event.
@@ -55,14 +57,22 @@ impl<'h> StatementExchange<'h> {
     pub(super) fn next(&mut self) -> Option<LinkMessage> {
         let catalog = self.catalog.borrow_and_update().clone();
         let federation = catalog.last_federation()?;
+        if !self.update_members(&catalog) {
+            return self.finish();
+        }
+        self.gossip.poll_message(&federation.roster)
+    }
+
+    /// Returns whether the peer is a member. If not, the last IDs remain for the final message.
+    fn update_members(&mut self, catalog: &Catalog) -> bool {
         let link = catalog.link(&self.peer.cluster.name);
         let link = link.filter(|link| link.established == self.peer.established);
-        let Some(member) = link.and_then(|link| link.member) else { return self.finish() };
-        let members = (member, federation.own);
+        let own = catalog.last_federation().map(|federation| federation.own);
+        let Some(members) = link.and_then(|link| link.member).zip(own) else { return false };
         if self.members.replace(members) != Some(members) {
             self.gossip.restart();
         }
-        self.gossip.poll_message(&federation.roster)
+        true
     }
 
     /// Ends the exchange. The message tells the peer if either cluster is no longer a member.

@@ -20,10 +20,11 @@ pub(super) const INITIAL_WINDOW: u64 = 240_000;
 pub(super) const MIN_WINDOW: u64 = 46_000;
 /// The smallest window under congestion, in packets. quinn sends one less.
 const MIN_CONGESTED_PACKETS: u64 = 2;
-/// The same while a past stall keeps the smoothed RTT above this. quinn spreads the window over
-/// that time, and needs dozens of ACKs to correct it.
-const STALL_RTT: Duration = Duration::from_millis(400);
+/// The same after a stall. quinn needs dozens of ACKs to correct its smoothed RTT, and until then
+/// finds a loss only by the packets that follow it.
 const PACKETS_AFTER_STALL: u64 = 64;
+/// An RTT that jumps above this has included a stall, such as a paused process.
+const STALL_RTT: Duration = Duration::from_millis(400);
 /// With large packets, the window is at most this size or this rate. They are sent so fast that a
 /// startup would overflow the receiver's socket buffer, and that loss would end their use.
 const LARGE_PACKET_WINDOW: u64 = 2 << 20;
@@ -111,8 +112,8 @@ pub(super) struct CongestionModel {
     min_rtt_at: Instant,
     /// quinn's estimate, which excludes the time for which the peer has delayed its ACKs.
     pub(super) smoothed_rtt: Duration,
-    /// The smallest window, in packets.
-    min_packets: u64,
+    /// The end of a stall that still inflates it.
+    stall_ended: Option<Instant>,
     round: CongestionRound,
     previous: CongestionRound,
     /// When the newest acknowledged packet was sent.
@@ -136,7 +137,7 @@ impl CongestionModel {
             min_rtt: Duration::MAX,
             min_rtt_at: now,
             smoothed_rtt: Duration::MAX,
-            min_packets: MIN_CONGESTED_PACKETS,
+            stall_ended: None,
             round: CongestionRound::new(now),
             previous: CongestionRound { app_limited: true, ..CongestionRound::new(now) },
             newest_acked: now,
@@ -148,13 +149,18 @@ impl CongestionModel {
         // on a short path, the hosts' scheduling matters more than the bandwidth-delay product
         let least = if self.min_rtt < HOST_DELAY { INITIAL_WINDOW } else { MIN_WINDOW };
         let most = self.background.as_ref().map_or(u64::MAX, |background| background.bytes);
-        let window =
-            self.target.max(least).min(self.ceiling).min(most).max(self.min_packets * self.mtu);
+        let packets = if self.has_stalled() { PACKETS_AFTER_STALL } else { MIN_CONGESTED_PACKETS };
+        let window = self.target.max(least).min(self.ceiling).min(most).max(packets * self.mtu);
         if self.mtu <= MAX_DATAGRAM.into() {
             return window;
         }
         let needed = self.min_rtt().map_or(0, |rtt| bytes_in(LARGE_PACKET_RATE, rtt));
         window.min(needed.max(LARGE_PACKET_WINDOW))
+    }
+
+    /// Whether a past stall makes the smoothed RTT much too long.
+    pub(super) fn has_stalled(&self) -> bool {
+        self.stall_ended.is_some()
     }
 
     pub(super) fn mtu(&self) -> u64 {
@@ -183,8 +189,13 @@ impl CongestionModel {
 
     pub(super) fn on_ack(&mut self, now: Instant, sent: Instant, bytes: u64, app_limited: bool) {
         let rtt = now.saturating_duration_since(sent);
-        let has_stalled = (STALL_RTT.max(rtt * 4)..Duration::MAX).contains(&self.smoothed_rtt);
-        self.min_packets = if has_stalled { PACKETS_AFTER_STALL } else { MIN_CONGESTED_PACKETS };
+        if rtt > STALL_RTT && rtt / 4 > self.smoothed_rtt {
+            self.stall_ended = Some(now);
+        } else if self.stall_ended.is_some_and(|ended| sent >= ended)
+            && self.smoothed_rtt < (STALL_RTT / 4).max(rtt * 2)
+        {
+            self.stall_ended = None;
+        }
         self.newest_acked = self.newest_acked.max(sent);
         self.round.delivered += bytes;
         self.loss.on_delivered(bytes);
@@ -332,6 +343,14 @@ impl CongestionModel {
             }
             _ => self.next_phase(before),
         };
+        // a connection with only small calls stays in this state
+        let is_unchanged = next == self.phase && self.bandwidth() == before;
+        if is_unchanged
+            && self.ceiling == u64::MAX
+            && matches!(next, CongestionPhase::Startup { .. })
+        {
+            return;
+        }
         // Follow most of a queue that others have built, or loss-based TCP would take the path.
         let base = self.base_rtt();
         let rtt = base + (recent_rtt.clamp(base, base * 2) - base) * 3 / 4;

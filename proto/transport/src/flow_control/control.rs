@@ -62,9 +62,9 @@ impl FlowControl {
     }
 
     /// Makes both sides yield to other traffic. The peer must have listed background services.
-    pub fn request_background(&self) {
-        if self.congestion.set_background() {
-            self.send(&mut self.lock(), BackgroundRequest);
+    pub fn request_background(&self, dscp: u8) {
+        if self.congestion.set_background(dscp) {
+            self.send(&mut self.lock(), BackgroundRequest { dscp });
         }
     }
 
@@ -172,7 +172,7 @@ impl FlowControl {
                 self.send(state, ResetConfirmation);
             }
             DataMessage::ResetConfirmation(_) => state.resets.on_confirmation(),
-            DataMessage::Background(_) => _ = self.congestion.set_background(),
+            DataMessage::Background(request) => _ = self.congestion.set_background(request.dscp),
             DataMessage::Redundancy(_) => _ = self.congestion.enable_redundancy(),
             DataMessage::LargePacketRequest(_) => self.demand.requested.notify_one(),
             DataMessage::LargePacketEnd(_) => state.stripe_connections.on_end(),

@@ -16,6 +16,10 @@ const MIN_PERIOD: Duration = Duration::from_millis(20);
 /// The second half of the budget is for readers that take more in this time than one burst.
 const SUSTAINED_PERIOD: Duration = Duration::from_secs(2);
 const SOCKET_BURST: u64 = 128 << 10;
+/// A steady reader also gets about a second's data, so that it needs few messages. That is at most
+/// this much per stream, and per connection.
+const MAX_STEADY_WINDOW: u64 = 256 << 10;
+const MAX_STEADY_WINDOWS: u64 = 1 << 20;
 /// Leaves the limit to the stream's QUIC window, or to its stripes.
 const UNLIMITED: u64 = u64::MAX;
 
@@ -105,6 +109,7 @@ impl CreditReader {
         let flow_control = &self.flow_control;
         let period = MIN_PERIOD.max(flow_control.connection.rtt() * ROUND_TRIPS);
         let state = &mut *flow_control.lock();
+        let streams = state.granted.len().max(1) as u64;
         let credit = state.granted.entry(self.stream).or_insert_with(|| GrantedCredit {
             limit: INITIAL_CREDIT,
             reserved_until: 0,
@@ -121,8 +126,9 @@ impl CreditReader {
         let reservation = &mut credit.reservation;
         let share = reservation.fair_share().min(proven).max(reservation.restricted_share());
         let most = flow_control.stream_window.max(FREE_STRIPES * flow_control.stripe_size);
-        let window = self.recent.clamp(MIN_WINDOW, MIN_WINDOW + share).min(most);
-        self.next_grant = offset + window / 4;
+        let steady = (self.sustained / 2).min(MAX_STEADY_WINDOW).min(MAX_STEADY_WINDOWS / streams);
+        let window = self.recent.max(steady).clamp(MIN_WINDOW, MIN_WINDOW + share).min(most);
+        self.next_grant = offset + window / if elapsed > period { 2 } else { 4 };
         credit.reserved_until = credit.reserved_until.max(offset + window);
         state.granted_bytes -= reservation.bytes();
         reservation.set(credit.reserved_until - offset - MIN_WINDOW);

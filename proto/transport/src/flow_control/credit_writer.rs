@@ -22,6 +22,9 @@ const CONGESTION_WINDOWS: u64 = 4;
 pub(super) const MAX_ALLOWANCE: u64 = 4 << 20;
 /// A finished stream counts for this long, because a reader that leaves sends no more credit.
 const FINISHED_TIMEOUT: Duration = Duration::from_secs(60);
+/// This much of a stream's own credit is written without the connection's lock. A reader that
+/// withdraws credit leaves more.
+const UNCHECKED_BYTES: u64 = INITIAL_CREDIT / 4;
 /// A waiting writer polls, because quinn's `stopped` would leak memory if it is reset later.
 const STOP_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -77,10 +80,10 @@ impl ReceivedCredits {
     }
 
     /// A stream may use half of the `allowance` that the others leave.
-    fn room(&self, stream: u64, allowance: u64) -> u64 {
+    fn room_until(&self, stream: u64, allowance: u64) -> u64 {
         let Some(credit) = self.streams.get(&stream) else { return u64::MAX };
         let share = allowance.saturating_sub(self.excess - credit.excess()) / 2;
-        credit.limit.saturating_add(share).saturating_sub(credit.written)
+        credit.limit.saturating_add(share)
     }
 }
 
@@ -89,6 +92,9 @@ impl ReceivedCredits {
 pub(crate) struct CreditWriter {
     flow_control: Arc<FlowControl>,
     stream: u64,
+    /// The offset up to which writes need no check, and the end of the room at the last check.
+    unchecked_until: u64,
+    room_until: u64,
     /// Set from the first wait for credit.
     stop_check: Option<Pin<Box<Sleep>>>,
     pub(crate) is_ignored: bool,
@@ -102,14 +108,28 @@ impl CreditWriter {
         Self {
             flow_control: Arc::clone(flow_control),
             stream: id.into(),
+            unchecked_until: 0,
+            room_until: 0,
             stop_check: None,
             is_ignored: false,
         }
     }
 
-    /// The bytes that may be written now.
-    pub(crate) fn room(&self) -> u64 {
-        self.flow_control.lock().credits.room(self.stream, self.allowance())
+    /// Whether the data up to `end` is known to be within the credit.
+    pub(crate) fn covers(&self, end: u64) -> bool {
+        end < self.unchecked_until
+    }
+
+    /// About how many bytes may be written at `offset`.
+    pub(crate) fn room(&self, offset: u64) -> u64 {
+        if self.covers(offset) {
+            return self.room_until - offset;
+        }
+        self.flow_control
+            .lock()
+            .credits
+            .room_until(self.stream, self.allowance())
+            .saturating_sub(offset)
     }
 
     /// Waits until there is room, or until the stream `main` has failed.
@@ -117,9 +137,12 @@ impl CreditWriter {
         &mut self,
         cx: &mut Context<'_>,
         main: &mut SendStream,
+        offset: u64,
     ) -> Poll<Result<u64, WriteError>> {
         let mut state = self.flow_control.lock();
-        if let room @ 1.. = state.credits.room(self.stream, self.allowance()) {
+        if let room @ 1.. =
+            state.credits.room_until(self.stream, self.allowance()).saturating_sub(offset)
+        {
             return Poll::Ready(Ok(room));
         }
         state.credits.update(self.stream, |credit| credit.waker = Some(cx.waker().clone()));
@@ -137,13 +160,21 @@ impl CreditWriter {
     }
 
     /// Records that the data up to `offset` has been written.
-    pub(crate) fn on_written(&self, offset: u64) {
-        self.flow_control.lock().credits.update(self.stream, |credit| credit.written = offset);
+    pub(crate) fn on_written(&mut self, offset: u64) {
+        if self.covers(offset) {
+            return;
+        }
+        let credits = &mut self.flow_control.lock().credits;
+        credits.update(self.stream, |credit| {
+            credit.written = offset;
+            self.unchecked_until = credit.limit.min(offset + UNCHECKED_BYTES);
+        });
+        self.room_until = credits.room_until(self.stream, self.allowance());
     }
 
     /// Records a reset, at which the reader discards its data.
     pub(crate) fn on_reset(&self) {
-        self.on_written(0);
+        self.flow_control.lock().credits.update(self.stream, |credit| credit.written = 0);
     }
 
     fn allowance(&self) -> u64 {

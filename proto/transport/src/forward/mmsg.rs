@@ -1,17 +1,19 @@
-//! `sendmmsg(2)` with GSO and ECN over borrowed buffers: the unsafe part of the forwarding sockets.
+//! `sendmmsg(2)` with GSO and marks over borrowed buffers.
 //!
 //! quinn-udp sends one contiguous buffer per call. Gathering many receive buffers into one message,
 //! and many messages into one call, halves a gateway's cost per packet.
 #![allow(
     unsafe_code,
-    reason = "sendmmsg takes raw pointers; each block documents why they are valid"
+    reason = "these system calls take raw pointers; each block documents why they are valid"
 )]
 
-use super::ForwardSocket;
-use quinn_udp::EcnCodepoint;
+pub(super) mod receive;
+
+use super::{ForwardSocket, PacketMarks};
 use socket2::SockAddr;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::os::fd::AsRawFd;
 
 /// Maximum datagrams per GSO message (`UDP_MAX_SEGMENTS` on older kernels).
 pub(super) const MAX_SEGMENTS: usize = 64;
@@ -47,14 +49,14 @@ pub struct SendStats {
     pub lost: u64,
 }
 
-/// Space for an ECN mark (int), a segment size (u16) and a source (`in6_pktinfo`), each with header
+/// Space for the marks (int), a segment size (u16) and a source (`in6_pktinfo`), each with header
 /// and padding, aligned for `cmsghdr`.
 type CmsgBuffer = [u64; 12];
 
 /// One outgoing message of one or more datagrams.
 struct GsoMessage {
     to: SendAddress,
-    ecn: Option<EcnCodepoint>,
+    marks: PacketMarks,
     /// The size of each datagram except the last, in bytes.
     size: usize,
     bytes: usize,
@@ -94,7 +96,7 @@ impl GsoMessages {
     pub(super) fn extend_open(
         &mut self,
         to: SendAddress,
-        ecn: Option<EcnCodepoint>,
+        marks: PacketMarks,
         run: &[u8],
         stride: usize,
     ) -> usize {
@@ -106,7 +108,7 @@ impl GsoMessages {
         let Some(message) = newest else { return 0 };
         let first = run.len().min(stride);
         let fits = first == message.size || (first < message.size && run.len() <= stride);
-        if message.closed || message.ecn != ecn || !fits {
+        if message.closed || message.marks != marks || !fits {
             return 0;
         }
         let take = run
@@ -119,28 +121,14 @@ impl GsoMessages {
     }
 
     /// Starts a new message with `run`, which must fit in one.
-    pub(super) fn start(
-        &mut self,
-        to: SendAddress,
-        ecn: Option<EcnCodepoint>,
-        run: &[u8],
-        stride: usize,
-    ) {
+    pub(super) fn start(&mut self, to: SendAddress, marks: PacketMarks, run: &[u8], stride: usize) {
         if self.used == self.slots.len() {
-            self.slots.push(GsoMessage {
-                to,
-                ecn,
-                size: 0,
-                bytes: 0,
-                segments: 0,
-                closed: false,
-                parts: Vec::new(),
-            });
+            self.slots.push(GsoMessage::new(to, marks, 0));
         }
         let message = &mut self.slots[self.used];
         self.used += 1;
         message.to = to;
-        message.ecn = ecn;
+        message.marks = marks;
         message.size = run.len().min(stride);
         message.bytes = 0;
         message.segments = 0;
@@ -208,7 +196,29 @@ impl GsoMessages {
     }
 }
 
+/// Sends datagrams of `stride` bytes as one message, to an address of the socket's family.
+pub(crate) fn send_run(
+    socket: &UdpSocket,
+    to: SendAddress,
+    marks: PacketMarks,
+    run: &[u8],
+    stride: usize,
+) -> io::Result<()> {
+    let mut message = GsoMessage::new(to, marks, stride);
+    message.add(run, stride);
+    let addr = to.addr.into();
+    let mut control = CmsgBuffer::default();
+    let header = message.header(&addr, &mut control).msg_hdr;
+    // SAFETY: the header points into `addr`, `control`, `message` and `run`, which outlive the call
+    let sent = unsafe { libc::sendmsg(socket.as_raw_fd(), &raw const header, libc::MSG_DONTWAIT) };
+    if sent < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
+}
+
 impl GsoMessage {
+    fn new(to: SendAddress, marks: PacketMarks, size: usize) -> Self {
+        Self { to, marks, size, bytes: 0, segments: 0, closed: false, parts: Vec::new() }
+    }
+
     fn add(&mut self, run: &[u8], stride: usize) {
         self.parts
             .push(libc::iovec { iov_base: run.as_ptr().cast_mut().cast(), iov_len: run.len() });
@@ -227,13 +237,13 @@ impl GsoMessage {
         message.msg_iovlen = self.parts.len() as _;
         message.msg_control = control.as_mut_ptr().cast();
         message.msg_controllen = std::mem::size_of::<CmsgBuffer>() as _;
-        let v4 = self.to.addr.is_ipv4();
+        let v4 = self.to.addr.ip().to_canonical().is_ipv4();
         let (level, kind) = if v4 {
             (libc::IPPROTO_IP, libc::IP_TOS)
         } else {
             (libc::IPPROTO_IPV6, libc::IPV6_TCLASS)
         };
-        let mark = self.ecn.map_or(0, |ecn| ecn as libc::c_int);
+        let mark = libc::c_int::from(self.marks.byte());
         // SAFETY: `control` is large enough for all entries and is aligned as u64
         let used = unsafe {
             let mut last = libc::CMSG_FIRSTHDR(message);
@@ -263,6 +273,7 @@ impl GsoMessage {
         if !gso_refused {
             return (0, self.segments as u64);
         }
+        let to = SendAddress { addr: socket.wire_addr(self.to.addr), ..self.to };
         let mut sent_count = 0;
         let mut lost = 0;
         for part in &self.parts {
@@ -271,7 +282,7 @@ impl GsoMessage {
                 std::slice::from_raw_parts(part.iov_base.cast::<u8>().cast_const(), part.iov_len)
             };
             for datagram in run.chunks(self.size.max(1)) {
-                match socket.send_to(datagram, self.to) {
+                match send_run(&socket.socket, to, self.marks, datagram, datagram.len()) {
                     Ok(()) => sent_count += 1,
                     Err(error) => {
                         tracing::trace!(%error, "send failed");

@@ -1,9 +1,8 @@
 //! Batched sends: datagrams for one destination share a GSO message, and all messages share one
 //! system call.
 
-use super::ForwardSocket;
 use super::mmsg::{GsoMessages, MAX_BYTES, MAX_SEGMENTS, SendAddress, SendStats};
-use quinn_udp::EcnCodepoint;
+use super::{ForwardSocket, PacketMarks};
 use std::marker::PhantomData;
 
 /// Reusable memory for a [`SendBatch`].
@@ -37,7 +36,7 @@ impl<'data> SendBatch<'_, 'data> {
     pub fn push(
         &mut self,
         to: impl Into<SendAddress>,
-        ecn: Option<EcnCodepoint>,
+        marks: PacketMarks,
         run: &'data [u8],
         stride: usize,
     ) {
@@ -46,14 +45,14 @@ impl<'data> SendBatch<'_, 'data> {
         let stride = stride.clamp(1, run.len().max(1));
         let mut rest = run;
         while !rest.is_empty() {
-            let taken = messages.extend_open(to, ecn, rest, stride);
+            let taken = messages.extend_open(to, marks, rest, stride);
             rest = &rest[taken..];
             if rest.is_empty() {
                 break;
             }
             let segments = (MAX_BYTES / stride).clamp(1, MAX_SEGMENTS);
             let (head, tail) = rest.split_at(rest.len().min(segments * stride));
-            messages.start(to, ecn, head, stride);
+            messages.start(to, marks, head, stride);
             rest = tail;
         }
     }

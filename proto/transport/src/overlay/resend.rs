@@ -1,9 +1,10 @@
-//! Sends the latest small packets again after a failover.
+//! Sends the latest small packets again after a failover, or with a loss probe.
 //!
 //! QUIC needs a round trip on the new path to learn which packets were lost on the old one. A
 //! second copy of each saves that round trip, and the peer discards those that it already has.
 
 use super::Inner;
+use super::next_hop::NextHop;
 use crate::redundancy::ResendMark;
 use causeway_wire::Cid;
 use quinn_udp::{EcnCodepoint, Transmit};
@@ -72,6 +73,26 @@ impl Inner {
         let ecn = transmit.ecn;
         let contents = transmit.contents[..length].into();
         self.kept().push(KeptTransmit { destination, ecn, datagram_size, contents, expires });
+    }
+
+    /// Repeats one transmit, like TCP's tail loss probe (RFC 8985). quinn's probes carry no stream
+    /// data, so the repair would take another round trip.
+    pub(super) fn repeat_overdue(&self, id: Cid, expires: Instant, hop: &NextHop, dscp: u8) {
+        let all = self.kept();
+        let found = all.queue.iter().find(|kept| kept.expires == expires && kept.destination == id);
+        let Some(KeptTransmit { ecn, datagram_size, contents, .. }) = found else { return };
+        let copy = Transmit {
+            destination: hop.addr,
+            ecn: *ecn,
+            contents,
+            segment_size: None,
+            src_ip: None,
+        };
+        if self.redundancy.try_take(contents.len(), Instant::now())
+            && let Ok(true) = self.send_to_hop(&copy, hop, *datagram_size, dscp)
+        {
+            self.count_sent(hop, contents.len().div_ceil(*datagram_size) as u64, contents.len());
+        }
     }
 
     /// Sends the kept transmits again, and reports the failover. They stay kept, because a gateway

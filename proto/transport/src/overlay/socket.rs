@@ -168,8 +168,11 @@ impl Inner {
         if let Some(datagram_size) = fragment_size(transmit.destination) {
             return self.send_fragments(transmit, id, hop, datagram_size);
         }
-        if self.send_to_hop(transmit, hop, size)? {
+        if self.send_to_hop(transmit, hop, size, mark.dscp)? {
             self.count_sent(hop, datagrams, contents.len());
+        }
+        if let Some(expires) = mark.overdue {
+            self.repeat_overdue(id, expires, hop, mark.dscp);
         }
         if let Some(resend) = mark.resend {
             self.keep(transmit, id, size, resend);
@@ -186,18 +189,47 @@ impl Inner {
         };
         if !self.redundancy.try_take(contents.len(), Instant::now()) {
             self.metrics.redundancy_skipped.inc_by(datagrams);
-        } else if let Ok(true) = self.send_to_hop(transmit, hop, size) {
+        } else if let Ok(true) = self.send_to_hop(transmit, hop, size, mark.dscp) {
             copies.inc_by(datagrams);
         }
         Ok(())
     }
 
     #[inline]
-    fn send_to_hop(&self, transmit: &Transmit<'_>, hop: &NextHop, size: usize) -> io::Result<bool> {
+    pub(super) fn send_to_hop(
+        &self,
+        transmit: &Transmit<'_>,
+        hop: &NextHop,
+        size: usize,
+        dscp: u8,
+    ) -> io::Result<bool> {
         self.record_use(hop, transmit.contents);
         match &hop.tunnel {
             Some(tunnel) => Ok(tunnel.send(transmit.contents, size)),
+            #[cfg(target_os = "linux")]
+            None if dscp != 0 => self.send_marked(transmit, hop.addr, size, dscp),
             None => self.send_batched(transmit, hop.addr, size),
+        }
+    }
+
+    /// Sends with a DSCP, which quinn-udp cannot set.
+    #[cfg(target_os = "linux")]
+    fn send_marked(
+        &self,
+        transmit: &Transmit<'_>,
+        to: SocketAddr,
+        size: usize,
+        dscp: u8,
+    ) -> io::Result<bool> {
+        use crate::forward::{PacketMarks, send_run};
+        let marks = PacketMarks::new(dscp, transmit.ecn);
+        match self.io.send(|socket| send_run(socket, to.into(), marks, transmit.contents, size)) {
+            Err(error) if error.kind() != io::ErrorKind::WouldBlock => {
+                tracing::trace!(%error, %to, "sending without a DSCP");
+                // quinn-udp switches GSO off if that was the cause
+                self.send_batch(transmit, to, size)
+            }
+            sent => sent.map(|()| true),
         }
     }
 

@@ -36,7 +36,7 @@ impl StripedSend {
     /// The bytes that its credit allows now.
     pub(super) fn room(&self) -> u64 {
         match &self.credit {
-            Some(credit) => credit.room(),
+            Some(credit) => credit.room(self.offset),
             None if self.flow_control.uses_credit() => INITIAL_CREDIT - self.offset,
             None => u64::MAX,
         }
@@ -58,11 +58,13 @@ impl StripedSend {
         chunks: &mut [Bytes],
     ) -> Poll<Result<Written, WriteError>> {
         let length: u64 = chunks.iter().map(|chunk| chunk.len() as u64).sum();
-        if self.offset + length >= INITIAL_CREDIT {
+        if self.credit.is_none() && self.offset + length >= INITIAL_CREDIT {
             self.start_credit();
         }
         let room = match &mut self.credit {
-            Some(credit) if length > 0 => credit.poll_room(cx, &mut self.main)?,
+            Some(credit) if length > 0 && !credit.covers(self.offset + length) => {
+                credit.poll_room(cx, &mut self.main, self.offset)?
+            }
             _ => Poll::Ready(length),
         };
         let Poll::Ready(room) = room else {
@@ -77,7 +79,7 @@ impl StripedSend {
             if length <= room { write(chunks) } else { poll_write_at_most(chunks, room, write) };
         let written = ready!(written)?;
         self.offset += written.bytes as u64;
-        if let Some(credit) = &self.credit {
+        if let Some(credit) = &mut self.credit {
             credit.on_written(self.offset);
         }
         if written.chunks == chunks.len() {

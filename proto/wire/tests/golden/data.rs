@@ -55,9 +55,12 @@ pub(crate) fn messages() -> Examples<DataMessage> {
         .with("stream-credit", StreamCredit { stream: 0x1234, limit: 70_000, stripe_size: 65_536 })
         .with(
             "background-services",
-            BackgroundServices { services: CompressedServices::new(&[parsed("backup.shop")]) },
+            BackgroundServices {
+                services: CompressedServices::new(&[parsed("backup.shop")]),
+                dscp: 8,
+            },
         )
-        .with("background", BackgroundRequest)
+        .with("background", BackgroundRequest { dscp: 8 })
         .with("stripe-end", StripeEnd { stream: 0x1234 })
         .with("stripe-close", StripeClose { stream: 0x1234, code: Some(7) })
 }

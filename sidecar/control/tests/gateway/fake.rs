@@ -333,7 +333,7 @@ fn pump(socket: &ForwardSocket, process: &Process, node: NodeId, dead: &AtomicBo
                 if let Some(answer) = answer(datagram, node, cookie) {
                     let _ = socket.send_to(&answer, message.from);
                 } else if destination(datagram).is_some_and(|to| to == node || to == NodeId::ANY) {
-                    packets.push(message.from, None, message.ecn, datagram, datagram.len());
+                    packets.push(message.from, None, message.marks.ecn(), datagram, datagram.len());
                 }
             }
         }

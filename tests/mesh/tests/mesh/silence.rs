@@ -3,7 +3,8 @@
 use crate::traffic::{echo, echoes, echoing, ended};
 use causeway_test_mesh::{Mesh, SOON, Service, get, wait_until};
 use rustix::process::Signal;
-use std::io::Read;
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::sync::mpsc::sync_channel;
 use std::time::{Duration, Instant};
 
@@ -30,6 +31,42 @@ fn a_connection_survives_the_lease_and_ends_when_the_port_closes() {
     pay.process.kill();
     wait_until(SOON, "the connection ends", || web.process.log().contains("instance-gone"));
     assert!(echo(&open).is_err());
+}
+
+#[test]
+fn new_calls_wait_for_the_only_endpoint_until_it_returns_or_is_dead() {
+    let mesh = Mesh::new("silence-wait");
+    let iad = mesh.cluster("iad").flag("--defaults", "0.3").start();
+    let service = Service::http("pay");
+    let mut pay = mesh.sidecar(&iad, "pay").serve("pay.shop:80/http", service.addr()).start();
+    let web = mesh.sidecar(&iad, "web").listen(PAY).start();
+    let addr = web.addr(PAY);
+    wait_until(SOON, "the first call", || get(addr, "/").is_ok_and(|got| got.status == 200));
+    let send = |method: &str| {
+        let mut tcp = TcpStream::connect(addr).unwrap();
+        write!(tcp, "{method} / HTTP/1.1\r\nHost: pay\r\nContent-Length: 0\r\n\r\n").unwrap();
+        tcp
+    };
+    let status = |mut tcp: &TcpStream, timeout| {
+        let mut line = [0; 10];
+        tcp.set_read_timeout(Some(timeout)).unwrap();
+        tcp.read_exact(&mut line).ok().map(|()| char::from(line[9]))
+    };
+
+    for (signal, class) in [(Signal::CONT, '2'), (Signal::KILL, '5')] {
+        pay.process.signal(Signal::STOP);
+        let early = ["GET", "POST"].map(send);
+        wait_until(SOON, "the lease ends", || {
+            !mesh.ok(&["workloads", "--context", "iad"]).contains("pay.shop")
+        });
+        let late = send("POST");
+        assert_eq!(status(&late, Duration::from_secs(6)), None);
+        pay.process.signal(signal);
+        for tcp in early.iter().chain([&late]) {
+            assert_eq!(status(tcp, SOON), Some(class));
+        }
+    }
+    pay.process.kill();
 }
 
 #[test]

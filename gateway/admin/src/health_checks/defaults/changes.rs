@@ -17,7 +17,7 @@ pub(super) struct DefaultsChange {
     /// What to do before turning it on.
     pub(super) preparation: &'static str,
     /// The names of the services or other objects of this cluster that it would affect.
-    pub(super) affected: fn(&GatewayState) -> BTreeSet<String>,
+    pub(super) affected: Option<fn(&GatewayState) -> BTreeSet<String>>,
 }
 
 pub(super) const CHANGES: &[DefaultsChange] = &[
@@ -28,7 +28,7 @@ pub(super) const CHANGES: &[DefaultsChange] = &[
             inbound.plaintext is enforce, and apply to a Gateway's backends without a \
             sidecar",
         preparation: "check that the limits suit those callers, such as a load balancer",
-        affected: services_with_client_limits,
+        affected: Some(services_with_client_limits),
     },
     DefaultsChange {
         since: Defaults::V0_3,
@@ -36,7 +36,7 @@ pub(super) const CHANGES: &[DefaultsChange] = &[
         effect: "if an authorization server replaces or removes a client's token, access policies \
             judge the result instead of the client's token",
         preparation: "add the issuer of the server's tokens to `jwt`, and review rules on claims",
-        affected: services_with_replaceable_tokens,
+        affected: Some(services_with_replaceable_tokens),
     },
     DefaultsChange {
         since: Defaults::V0_3,
@@ -44,7 +44,7 @@ pub(super) const CHANGES: &[DefaultsChange] = &[
         effect: "a gateway that has had no quorum since it started lets no sidecar start, \
             because it may have missed policies and revocations",
         preparation: "plan to restart most voters after an outage, or to recover from one",
-        affected: workloads_that_join_without_a_quorum,
+        affected: Some(workloads_that_join_without_a_quorum),
     },
     DefaultsChange {
         since: Defaults::V0_3,
@@ -53,7 +53,16 @@ pub(super) const CHANGES: &[DefaultsChange] = &[
             end, instead of closing them after the drain period",
         preparation: "send SIGTERM to the old process if a script waits for its exit",
         // no gateway knows how sidecars are restarted
-        affected: |_| BTreeSet::new(),
+        affected: None,
+    },
+    DefaultsChange {
+        since: Defaults::V0_3,
+        name: "silent endpoints",
+        effect: "while all endpoints of a service are paused or cut off, calls wait for up to \
+            three minutes, instead of failing after limits.connect-timeout",
+        preparation: "give callers that must fail sooner a timeout, or set one in a route",
+        // no gateway knows the timeouts of applications
+        affected: None,
     },
 ];
 

@@ -177,7 +177,8 @@ fn link_pairs(state: &GatewayState, gauges: &mut GaugeSet) {
         let help = "Maximum UDP payload on the control connection to a linked gateway";
         gauges.set_for(&labels, "link_pair_mtu_bytes", help, path.current_mtu.into());
         let help = "Congestion window of the control connection to a linked gateway";
-        gauges.set_for(&labels, "link_pair_congestion_window_bytes", help, path.cwnd as f64);
+        let window = causeway_transport::congestion_window(&connection);
+        gauges.set_for(&labels, "link_pair_congestion_window_bytes", help, window as f64);
         let age =
             state.links.with_peer(cluster, |peer| peer.health.heartbeat_age(Instant::now(), node));
         if let Some(age) = age.flatten() {

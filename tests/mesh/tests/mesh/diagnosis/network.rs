@@ -144,7 +144,7 @@ fn every_gateway_names_the_loss_of_one_pair() {
     nft(&format!("{rule} meta l4proto tcp drop; {rule} numgen random mod 3 0 drop")).unwrap();
     let names_loss = |causes: &[serde_json::Value]| {
         let mut losses = causes.iter().filter(|cause| is(cause, "packet-loss link phx iad"));
-        losses.any(|cause| cause["detail"].as_str().unwrap().contains("% of the heartbeats"))
+        losses.any(|cause| cause["detail"].as_str().unwrap().contains("% of the probes"))
     };
     wait_causes(&mesh, "iad", 2 * CLEARED, "both gateways name the loss", |causes| {
         names_loss(causes) && names_loss(&diagnose(&mesh, &iad.gateways[1].context))
