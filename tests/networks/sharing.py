@@ -136,7 +136,7 @@ def full_link() -> None:
     def expect_named(cluster: Cluster) -> None:
         text = " ".join(cluster.command("diagnose", allowed=1).split())
         expect("the link from b to a is full" in text and "calling app-b.test" in text, text)
-        print(text)
+        print(cluster.name, text[text.index("it carries") :].split(";")[0])
 
     for cluster in (b, a):
         wait_for("the full link is named", partial(expect_named, cluster), 60)

@@ -23,7 +23,7 @@ const MIN_CONGESTED_PACKETS: u64 = 2;
 /// The same after a stall. quinn needs dozens of ACKs to correct its smoothed RTT, and until then
 /// finds a loss only by the packets that follow it.
 const PACKETS_AFTER_STALL: u64 = 64;
-/// An RTT that jumps above this has included a stall, such as a paused process.
+/// An RTT that jumps above this, or drops from there, has included a paused or throttled process.
 const STALL_RTT: Duration = Duration::from_millis(400);
 /// With large packets, the window is at most this size or this rate. They are sent so fast that a
 /// startup would overflow the receiver's socket buffer, and that loss would end their use.
@@ -189,7 +189,10 @@ impl CongestionModel {
 
     pub(super) fn on_ack(&mut self, now: Instant, sent: Instant, bytes: u64, app_limited: bool) {
         let rtt = now.saturating_duration_since(sent);
-        if rtt > STALL_RTT && rtt / 4 > self.smoothed_rtt {
+        let has_jumped = rtt > STALL_RTT && rtt / 4 > self.smoothed_rtt;
+        let has_dropped =
+            (STALL_RTT..Duration::MAX).contains(&self.smoothed_rtt) && self.smoothed_rtt / 3 > rtt;
+        if has_jumped || has_dropped && !self.has_stalled() {
             self.stall_ended = Some(now);
         } else if self.stall_ended.is_some_and(|ended| sent >= ended)
             && self.smoothed_rtt < (STALL_RTT / 4).max(rtt * 2)

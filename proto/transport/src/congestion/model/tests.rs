@@ -128,7 +128,7 @@ fn the_rate_recovers_within_two_seconds_of_moving_from_a_throttled_to_a_longer_p
 fn a_collapsed_window_reopens_while_a_past_stall_inflates_the_rtt() {
     let mut link = Bottleneck::new(RTT, 0.5);
     link.run(10_000 * MS);
-    let long_queue = [(3_000, 4_000, false)];
+    let long_queue = [(3_000, 4_000, false), (4_000, 80, true), (150, 80, false)];
     let stall = [(80, 30_000, true), (25_000, 30_000, true), (20_000, 80, true), (150, 80, false)];
     for (smoothed, latest, is_open) in long_queue.into_iter().chain(stall) {
         link.now += 100 * MS;
