@@ -22,6 +22,7 @@ mod end_user;
 mod http;
 mod identity_limit;
 mod load;
+mod pause_hold;
 mod peers;
 mod plaintext;
 mod platform_callers;
@@ -35,6 +36,7 @@ pub(crate) use application::AppConnector;
 pub(crate) use end_user::EndUserVerifier;
 pub(crate) use identity_limit::IdentityCounts;
 pub(crate) use load::ApplicationLoad;
+pub(crate) use pause_hold::PauseHold;
 pub(crate) use plaintext::PlaintextProxy;
 pub(crate) use platform_callers::PlatformCallers;
 
@@ -85,6 +87,7 @@ const STREAMS_PER_YIELD: usize = 8;
 pub(crate) struct InboundProxy {
     pub(crate) membership: Arc<MeshMembership>,
     pub(crate) policy: watch::Receiver<Arc<InboundPolicy>>,
+    pub(crate) pause_hold: Arc<PauseHold>,
     /// The cluster's choice of default behavior.
     pub(crate) defaults: watch::Receiver<Defaults>,
     /// Verifies end-user tokens.
@@ -142,7 +145,10 @@ impl InboundProxy {
 
     fn spawn_stream(self: Arc<Self>, lease: StreamLease, halves: StreamHalves) {
         self.workers.count_stream();
-        spawn_in_place(async move { serve_stream(&self, lease.peer(), halves).await });
+        spawn_in_place(async move {
+            let call = pin!(serve_stream(&self, lease.peer(), halves));
+            self.pause_hold.apply(call).await;
+        });
     }
 
     /// Serves each stream of `peer` in a task of its own, until the connection closes.

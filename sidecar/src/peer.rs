@@ -8,6 +8,7 @@ mod keep_alive;
 mod liveness;
 mod local_ingress;
 mod membership;
+mod rtt_correction;
 mod stalled_readers;
 mod stream_peer;
 mod target;

@@ -28,11 +28,13 @@ use causeway_runtime::workers::allow_moves;
 use causeway_runtime::{Drain, InSpan};
 use causeway_wire::CloseCode;
 use socket2::{SockRef, TcpKeepalive};
+use std::future::poll_fn;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::ops::ControlFlow;
 use std::pin::pin;
 use std::sync::{Arc, Once};
+use std::task::ready;
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SetOnce};
@@ -118,7 +120,18 @@ impl PlaintextProxy {
             allow_moves();
             let _guard = guard;
             let tcp = Arc::new(tcp);
-            match force_close.run_until_cancelled(call.serve(&tcp, &mut access)).await {
+            let ended = {
+                let proxy = Arc::clone(&call.proxy);
+                let mut serving = pin!(call.serve(&tcp, &mut access));
+                let unless_held = poll_fn(|cx| {
+                    if let Some(inbound) = proxy.mesh.get() {
+                        ready!(inbound.pause_hold.poll_released(cx));
+                    }
+                    serving.as_mut().poll(cx)
+                });
+                force_close.run_until_cancelled(unless_held).await
+            };
+            match ended {
                 Some(Ok(())) => return,
                 Some(Err(refused)) => access.record_failure(reason(&refused), &refused.detail),
                 None => {}

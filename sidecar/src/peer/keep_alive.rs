@@ -1,6 +1,7 @@
 //! The keep-alives of a peer connection, which notice silence and its end.
 
 use super::PeerConnection;
+use super::rtt_correction::RttCorrection;
 use causeway_runtime::clock::next_tick;
 use causeway_transport::{Overlay, expedite_next_packet};
 use std::convert::Infallible;
@@ -31,9 +32,13 @@ impl PeerConnection {
     ) -> Infallible {
         let mut active = self.active.subscribe();
         let mut gateways = overlay.any_alive();
+        let mut rtt = RttCorrection::default();
+        let mut is_correcting = rtt.poll_probe(self.connection.rtt());
         loop {
             let suspect = self.is_suspect();
-            if !suspect && !*active.borrow_and_update() && !self.liveness.lock().is_awaiting_ack() {
+            let is_urgent = suspect || is_correcting;
+            if !is_urgent && !*active.borrow_and_update() && !self.liveness.lock().is_awaiting_ack()
+            {
                 let received = self.received();
                 // neither wait can fail: `self` and the overlay own the senders
                 tokio::select! {
@@ -47,19 +52,20 @@ impl PeerConnection {
                 }
                 self.send_keep_alive();
             }
-            sleep(if suspect { SUSPECT_LIVENESS_INTERVAL } else { LIVENESS_INTERVAL }).await;
+            sleep(if is_urgent { SUSPECT_LIVENESS_INTERVAL } else { LIVENESS_INTERVAL }).await;
             let stats = self.connection.stats();
             let now = Instant::now();
+            is_correcting = !suspect && rtt.poll_probe(stats.path.rtt);
             let (now_suspect, is_due) = {
                 let mut liveness = self.liveness.lock();
                 liveness.update(stats.udp_rx.datagrams, now);
                 (
-                    liveness.is_suspect(now, stats.path.rtt, keep_alive),
+                    liveness.is_suspect(now, rtt.usual(), keep_alive),
                     liveness
                         .poll_keep_alive(now, if suspect { OUTAGE_KEEP_ALIVE } else { keep_alive }),
                 )
             };
-            if suspect && (is_due || !now_suspect) {
+            if is_correcting || suspect && (is_due || !now_suspect) {
                 self.send_outage_probe();
             } else if is_due {
                 self.send_keep_alive();
@@ -88,7 +94,12 @@ impl PeerConnection {
     pub(crate) async fn probe_silent_client(&self, keep_alive: Duration) -> Infallible {
         let mut active = self.active.subscribe();
         let mut silence = Duration::ZERO;
+        let mut rtt = RttCorrection::default();
         loop {
+            while rtt.poll_probe(self.connection.rtt()) {
+                self.send_outage_probe();
+                sleep(SUSPECT_LIVENESS_INTERVAL).await;
+            }
             // cannot fail: `self` owns the sender
             let _ = active.wait_for(|active| *active).await;
             let received = self.received();

@@ -8,7 +8,8 @@ use super::quiescence::InboundQuiescence;
 use crate::config::{ListenSpec, ServeSpec, SidecarConfig};
 use crate::health::{self, HealthMetrics, RefusingPorts};
 use crate::inbound::{
-    AppConnector, ApplicationLoad, EndUserVerifier, IdentityCounts, InboundProxy, PlaintextProxy,
+    AppConnector, ApplicationLoad, EndUserVerifier, IdentityCounts, InboundProxy, PauseHold,
+    PlaintextProxy,
 };
 use crate::names::ServiceDirectory;
 use crate::outbound::{
@@ -224,7 +225,11 @@ impl DataPathBuilder<'_> {
             &self.admission.metrics.keys,
             self.tasks,
         );
+        let pause_hold = PauseHold::new();
+        let run = Arc::clone(&pause_hold).run(self.control.status());
+        self.tasks.spawn("pauses", self.tasks.token().run_until_cancelled_owned(run).map(drop));
         Arc::new(InboundProxy {
+            pause_hold,
             membership: Arc::clone(membership),
             policy: policy(self.config, self.control, self.served.subscribe(), self.tasks),
             authorizer: Arc::clone(&outbound.authorizer),

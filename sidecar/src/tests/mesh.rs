@@ -297,6 +297,7 @@ impl Setup<'_> {
         let OutboundComponents { connections: outbound, flows, pool, authorizer, .. } =
             builder.build(&config, &tasks);
         let inbound = Arc::new(InboundProxy {
+            pause_hold: crate::inbound::PauseHold::new(),
             membership: Arc::clone(&membership),
             policy,
             authorizer,

@@ -10,6 +10,14 @@ use std::time::{Duration, Instant};
 
 const PAY: &str = "pay.shop:80";
 
+fn deny_all(mesh: &Mesh) {
+    let file = mesh.path("policy.yaml");
+    let policy = "{ apiVersion: causeway/v1, kind: AccessPolicy, metadata: { name: nobody.shop }, \
+        spec: { service: pay.shop, rules: [{ action: deny }] } }";
+    std::fs::write(&file, format!("---\n{policy}")).unwrap();
+    mesh.ok(&["apply", "-f", file.to_str().unwrap(), "--context", "iad"]);
+}
+
 #[test]
 fn a_connection_survives_the_lease_and_ends_when_the_port_closes() {
     let mesh = Mesh::new("silence");
@@ -107,11 +115,37 @@ fn a_replaced_process_keeps_its_connection_until_a_policy_denies_it() {
         echo(&open).unwrap();
         replaced.elapsed() > Duration::from_secs(4)
     });
-    let file = mesh.path("policy.yaml");
-    let policy = "{ apiVersion: causeway/v1, kind: AccessPolicy, metadata: { name: nobody.shop }, \
-        spec: { service: pay.shop, rules: [{ action: deny }] } }";
-    std::fs::write(&file, format!("---\n{policy}")).unwrap();
-    mesh.ok(&["apply", "-f", file.to_str().unwrap(), "--context", "iad"]);
+    deny_all(&mesh);
     println!("{:?}", ended(&open));
     assert_eq!(old.wait_exit(SOON).code(), Some(0));
+}
+
+#[test]
+fn a_paused_server_applies_a_new_policy_before_the_data_that_has_waited() {
+    // the longer pause also ends its session
+    for seconds in [3, 8] {
+        let mesh = Mesh::new("silence-deny");
+        let iad = mesh.cluster("iad").start();
+        let (received_tx, received_rx) = sync_channel(8);
+        let service = Service::tcp(move |mut tcp| {
+            let mut byte = [0];
+            while tcp.read_exact(&mut byte).is_ok() {
+                received_tx.send(Some(byte[0])).unwrap();
+            }
+            received_tx.send(None).unwrap();
+            Ok(())
+        });
+        let pay = mesh.sidecar(&iad, "pay").serve("pay.shop:80/opaque", service.addr()).start();
+        let web = mesh.sidecar(&iad, "web").listen(PAY).start();
+        let mut open = TcpStream::connect(web.addr(PAY)).unwrap();
+        open.write_all(&[1]).unwrap();
+        assert_eq!(received_rx.recv_timeout(SOON), Ok(Some(1)));
+
+        pay.process.signal(Signal::STOP);
+        deny_all(&mesh);
+        open.write_all(&[2]).unwrap();
+        assert!(received_rx.recv_timeout(Duration::from_secs(seconds)).is_err());
+        pay.process.signal(Signal::CONT);
+        assert_eq!(received_rx.recv_timeout(SOON), Ok(None), "after {seconds} s");
+    }
 }
