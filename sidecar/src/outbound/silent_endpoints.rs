@@ -99,9 +99,9 @@ impl SilentEndpoints {
         true
     }
 
-    /// Gives the only endpoint time to reply, if it has returned just before the deadline.
+    /// Gives an endpoint time to reply, if it has returned just before the deadline.
     pub(super) fn on_dialed(&self, attempt: &mut EndpointAttempt) {
-        if attempt.is_only_choice && self.is_enabled() {
+        if self.is_enabled() {
             let least = attempt.timeout.min(attempt.limit);
             attempt.deadline = attempt.deadline.max(Instant::now() + least);
         }
