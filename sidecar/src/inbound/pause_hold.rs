@@ -32,7 +32,7 @@ pub(crate) struct PauseHold {
 }
 
 /// Ends all holding when it is dropped.
-struct ReleaseGuard(Arc<PauseHold>);
+struct PauseHoldGuard(Arc<PauseHold>);
 
 impl PauseHold {
     pub(crate) fn new() -> Arc<Self> {
@@ -44,7 +44,7 @@ impl PauseHold {
     }
 
     pub(crate) async fn run(self: Arc<Self>, mut status: watch::Receiver<ControlStatus>) {
-        let _guard = ReleaseGuard(Arc::clone(&self));
+        let _guard = PauseHoldGuard(Arc::clone(&self));
         loop {
             self.release_for(MAX_GAP);
             next_tick(TICK).await;
@@ -92,7 +92,7 @@ impl PauseHold {
     }
 }
 
-impl Drop for ReleaseGuard {
+impl Drop for PauseHoldGuard {
     fn drop(&mut self) {
         self.0.release_for(Duration::MAX);
     }

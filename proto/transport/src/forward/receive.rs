@@ -1,7 +1,7 @@
 //! Batches of received datagrams.
 
 use super::PacketMarks;
-use super::mmsg::receive::{MessageDetails, MessageSpace, receive};
+use super::mmsg::receive::{RecvmsgBuffers, RecvmsgMeta, receive};
 use quinn_udp::BATCH_SIZE;
 use std::io::{self, IoSliceMut};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
@@ -12,8 +12,8 @@ const MESSAGE_SIZE: usize = 1 << 16;
 /// Reusable buffers for one receive call. About 2 MiB, of which only the used part is resident.
 pub struct ReceiveBatch {
     storage: Box<[u8]>,
-    spaces: [MessageSpace; BATCH_SIZE],
-    filled: Vec<MessageDetails>,
+    spaces: [RecvmsgBuffers; BATCH_SIZE],
+    filled: Vec<RecvmsgMeta>,
 }
 
 /// One or more datagrams from one source. Each has `stride` bytes, except that the last may be
@@ -37,7 +37,7 @@ impl ReceiveBatch {
     pub fn new() -> Self {
         Self {
             storage: vec![0; MESSAGE_SIZE * BATCH_SIZE].into_boxed_slice(),
-            spaces: [MessageSpace::default(); BATCH_SIZE],
+            spaces: [RecvmsgBuffers::default(); BATCH_SIZE],
             filled: Vec::with_capacity(BATCH_SIZE),
         }
     }

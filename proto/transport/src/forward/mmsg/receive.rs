@@ -9,7 +9,7 @@ use std::os::fd::AsRawFd;
 
 /// What the kernel reports about one message. Addresses are never IPv4-mapped.
 #[derive(Clone, Copy)]
-pub(crate) struct MessageDetails {
+pub(crate) struct RecvmsgMeta {
     pub(crate) from: SocketAddr,
     pub(crate) to: Option<IpAddr>,
     pub(crate) marks: PacketMarks,
@@ -19,7 +19,7 @@ pub(crate) struct MessageDetails {
 
 /// Space for a source address and the control messages, aligned for `cmsghdr`.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct MessageSpace {
+pub(crate) struct RecvmsgBuffers {
     name: [u64; 4],
     control: [u64; 16],
 }
@@ -28,8 +28,8 @@ pub(crate) struct MessageSpace {
 pub(crate) fn receive(
     socket: &UdpSocket,
     buffers: &mut [IoSliceMut<'_>; BATCH_SIZE],
-    spaces: &mut [MessageSpace; BATCH_SIZE],
-    details: &mut Vec<MessageDetails>,
+    spaces: &mut [RecvmsgBuffers; BATCH_SIZE],
+    details: &mut Vec<RecvmsgMeta>,
 ) -> io::Result<()> {
     // SAFETY: all fields of mmsghdr are integers or pointers, for which zero is valid
     let mut headers: [libc::mmsghdr; BATCH_SIZE] = unsafe { zeroed() };
@@ -54,15 +54,15 @@ pub(crate) fn receive(
 }
 
 /// # Safety
-/// The kernel has filled `header`, which points into a [`MessageSpace`].
-unsafe fn decode(header: &libc::mmsghdr) -> MessageDetails {
+/// The kernel has filled `header`, which points into a [`RecvmsgBuffers`].
+unsafe fn decode(header: &libc::mmsghdr) -> RecvmsgMeta {
     let message = &header.msg_hdr;
     let len = header.msg_len as usize;
     // SAFETY: guaranteed by the caller; the types are those of ip(7), ipv6(7) and udp(7)
     unsafe {
         let from = crate::udp::canonical(source(message));
         let mut details =
-            MessageDetails { from, to: None, marks: PacketMarks::default(), len, stride: len };
+            RecvmsgMeta { from, to: None, marks: PacketMarks::default(), len, stride: len };
         let mut entry = libc::CMSG_FIRSTHDR(message);
         while !entry.is_null() {
             match ((*entry).cmsg_level, (*entry).cmsg_type) {
