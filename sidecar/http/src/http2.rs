@@ -15,9 +15,6 @@ pub(crate) use connection::{Http2ConnectError, Http2Connection};
 pub use limits::Http2Limits;
 pub use server::{ResetStream, serve};
 
-/// The flow control window per stream. It does not limit throughput on the same host, and it bounds
-/// the memory used for a slow reader.
-const STREAM_WINDOW: u32 = 256 << 10;
 /// The connection window. It exceeds the sum of the stream windows, so that a slow reader cannot
 /// block other streams.
 const CONNECTION_WINDOW: u32 = (1 << 31) - 1;

@@ -1,6 +1,7 @@
 //! HTTP/2 connections to an application, with tracking of their stream limits.
 
-use super::{CONNECTION_WINDOW, MAX_HEADER_LIST_SIZE, STREAM_WINDOW};
+use super::limits::APPLICATION_WINDOW;
+use super::{CONNECTION_WINDOW, MAX_HEADER_LIST_SIZE};
 use bytes::Bytes;
 use h2::client::{Builder, SendRequest};
 use parking_lot::Mutex;
@@ -82,7 +83,7 @@ impl Http2Connection {
     ) -> Result<Self, Http2ConnectError> {
         let mut builder = Builder::new();
         builder
-            .initial_window_size(STREAM_WINDOW)
+            .initial_window_size(*APPLICATION_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW);
         builder
             .max_header_list_size(MAX_HEADER_LIST_SIZE)

@@ -1,12 +1,29 @@
 //! What one HTTP/2 client may use.
 
 use super::CONNECTION_WINDOW;
+use std::sync::LazyLock;
 use std::time::Duration;
+
+/// The flow control window per stream, which a slow reader fills.
+const MAX_STREAM_WINDOW: u32 = 256 << 10;
+/// Half of the protocol's initial window. h2 returns credit by then, so a stream that has begun
+/// before the settings arrived still gets more.
+const MIN_STREAM_WINDOW: u32 = 32 << 10;
+/// This many full windows would reach the memory limit.
+const WINDOWS_PER_LIMIT: u64 = 4096;
+
+/// The stream window toward applications, which are close enough for a small one.
+pub(super) static APPLICATION_WINDOW: LazyLock<u32> = LazyLock::new(|| {
+    let share = causeway_runtime::memory::limit().unwrap_or(u64::MAX) / WINDOWS_PER_LIMIT;
+    u32::try_from(share).unwrap_or(u32::MAX).clamp(MIN_STREAM_WINDOW, MAX_STREAM_WINDOW)
+});
 
 /// The limits of one connection.
 #[derive(Clone, Copy, Debug)]
 pub struct Http2Limits {
     pub(super) max_streams: u32,
+    /// `None` for [`APPLICATION_WINDOW`].
+    pub(super) stream_window: Option<u32>,
     pub(super) connection_window: u32,
     /// How many requests it may cancel before their response, beyond half of all.
     pub(super) max_cancelled: u64,
@@ -18,6 +35,7 @@ impl Http2Limits {
     /// For an application of the cluster.
     pub const APPLICATION: Self = Self {
         max_streams: 1000,
+        stream_window: None,
         connection_window: CONNECTION_WINDOW,
         max_cancelled: u64::MAX,
         send_timeout: None,
@@ -27,6 +45,7 @@ impl Http2Limits {
     pub fn outside(send_timeout: Duration) -> Self {
         Self {
             max_streams: 100,
+            stream_window: Some(MAX_STREAM_WINDOW),
             connection_window: 1 << 20,
             max_cancelled: 200,
             send_timeout: Some(send_timeout),

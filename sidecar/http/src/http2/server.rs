@@ -1,8 +1,9 @@
 //! Serves an application's HTTP/2 requests.
 
 use super::body::Http2Body;
+use super::limits::APPLICATION_WINDOW;
 use super::writer::{Http2WriteError, Http2Writer};
-use super::{Http2Limits, MAX_HEADER_LIST_SIZE, STREAM_WINDOW};
+use super::{Http2Limits, MAX_HEADER_LIST_SIZE};
 use crate::AppBody;
 use crate::HEADER_TIMEOUT;
 use crate::app_error::ResetCode;
@@ -44,7 +45,7 @@ where
 {
     let mut builder = Builder::new();
     builder
-        .initial_window_size(STREAM_WINDOW)
+        .initial_window_size(limits.stream_window.unwrap_or(*APPLICATION_WINDOW))
         .initial_connection_window_size(limits.connection_window);
     builder.max_header_list_size(MAX_HEADER_LIST_SIZE).max_concurrent_streams(limits.max_streams);
     let mut stop = pin!(stop);
