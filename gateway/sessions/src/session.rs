@@ -463,7 +463,10 @@ impl<'h> SidecarSession<'h> {
             adapt_for_older_sidecar(&mut merged.view, self.sidecar.workload);
         }
         if self.sidecar.protocol < POLICY_DIGESTS {
-            merged.view.offers.iter_mut().for_each(|offer| offer.policy_digest = None);
+            for offer in &mut merged.view.offers {
+                offer.policy_digest = None;
+                offer.has_silent = false;
+            }
         }
         if let Some(rules) = balancing
             && requester.instance.is_some()

@@ -184,6 +184,9 @@ pub struct Endpoints {
     /// `None` if the sender enforces no access policy for the service.
     #[serde(with = "Since::<5>")]
     pub policy_digest: Option<PolicyDigest>,
+    /// See [`Offer::has_silent`](crate::view::Offer::has_silent).
+    #[serde(with = "Since::<5>")]
+    pub has_silent: bool,
 }
 
 /// All instances in the receiver's cluster that the sender's workloads are connected to. Replaces

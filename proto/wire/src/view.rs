@@ -8,6 +8,7 @@ use causeway_model::{
 };
 use serde::{Deserialize, Serialize};
 use std::sync::OnceLock;
+use std::time::Duration;
 
 /// Maximum number of endpoints in one offer.
 pub const MAX_ENDPOINTS: usize = 16;
@@ -15,6 +16,8 @@ pub const MAX_ENDPOINTS: usize = 16;
 pub const MAX_IDENTITIES: usize = 64;
 /// Maximum number of localities in an export summary.
 pub const MAX_LOCALITIES: usize = 64;
+/// How long new calls wait for a silent endpoint: about as long as Linux tries to connect.
+pub const MAX_SILENT_WAIT: Duration = Duration::from_secs(130);
 
 /// An endpoint that a client may choose.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -58,6 +61,9 @@ pub struct Offer {
     /// `None` if it enforces no access policy, has not said so yet, or is the only offer.
     #[serde(default, with = "Since::<5>")]
     pub policy_digest: Option<PolicyDigest>,
+    /// No endpoint is healthy, but one was until it fell silent, at most [`MAX_SILENT_WAIT`] ago.
+    #[serde(default, with = "Since::<5>")]
+    pub has_silent: bool,
 }
 
 impl Offer {

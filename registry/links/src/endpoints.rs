@@ -80,6 +80,11 @@ impl EndpointCache {
         self.cached.get(&handle)?.policy_digest
     }
 
+    /// Whether the peer expects a silent endpoint of `handle` to return.
+    pub fn has_silent(&self, handle: ServiceHandle) -> bool {
+        self.cached.get(&handle).is_some_and(|cached| cached.has_silent)
+    }
+
     fn is_acceptable(&self, endpoint: &EndpointView) -> bool {
         endpoint.cid.kind() == Some(CidKind::Endpoint)
             && endpoint.cid.cluster() == Some(self.peer)
@@ -121,7 +126,7 @@ mod tests {
     }
 
     fn told(endpoints: Vec<EndpointView>) -> Endpoints {
-        Endpoints { handle: ServiceHandle(1), endpoints, policy_digest: None }
+        Endpoints { handle: ServiceHandle(1), endpoints, policy_digest: None, has_silent: false }
     }
 
     #[test]

@@ -347,6 +347,7 @@ fn told(cluster: &ClusterFacts, healthy: u32, port: &str) -> Offer {
         endpoints: Vec::new(),
         evacuated: Default::default(),
         policy_digest: None,
+        has_silent: false,
     }
 }
 

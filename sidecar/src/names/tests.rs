@@ -103,6 +103,7 @@ fn view(service: &str, offers: &[&str]) -> ServiceView {
         endpoints: Vec::new(),
         evacuated: Default::default(),
         policy_digest: None,
+        has_silent: false,
     };
     ServiceView { name: service.parse().unwrap(), offers: (1..).zip(offers).map(offer).collect() }
 }

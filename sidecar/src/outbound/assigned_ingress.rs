@@ -192,6 +192,7 @@ impl AssignedIngress {
             endpoints: vec![endpoint],
             evacuated: Default::default(),
             policy_digest: None,
+            has_silent: false,
         };
         let view = ServiceView { name: service.clone(), offers: vec![offer] };
         let (sender, view) = watch::channel(Some(view.into()));

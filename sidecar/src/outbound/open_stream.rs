@@ -112,12 +112,14 @@ impl StreamConnector {
             return Ok(self.picker.connect_deadline());
         }
         access.await_step(AwaitedStep::Local(ReasonCode::NoEndpoint));
-        if !O::UDP {
-            Box::pin(self.silent.wait_for_lease(route, permit)).await;
+        loop {
+            let deadline = self.picker.connect_deadline();
+            let found = Box::pin(self.picker.wait_for_endpoints(route, deadline)).await;
+            if found.is_ok() || O::UDP || !Box::pin(self.silent.wait_for_lease(route, permit)).await
+            {
+                return found.map(|()| deadline);
+            }
         }
-        let deadline = self.picker.connect_deadline();
-        Box::pin(self.picker.wait_for_endpoints(route, deadline)).await?;
-        Ok(deadline)
     }
 
     /// Makes one round of attempts: pick an endpoint, connect, open a stream.

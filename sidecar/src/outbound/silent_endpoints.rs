@@ -1,7 +1,7 @@
 //! Lets a call wait for a silent endpoint if no other can take it, as TCP would.
 //!
-//! An open connection shows that the endpoint has worked and is not known to be dead. So proof of
-//! its death, or the connection's idle timeout, ends every wait here.
+//! Gateways report such an endpoint, and an open connection shows one too. Proof of its death ends
+//! every wait here.
 
 use super::attempts::{EndpointAttempt, is_unreachable};
 use super::candidates::CandidateSelector;
@@ -10,8 +10,9 @@ use super::lost_endpoint::wait_lost;
 use super::pool::PeerPool;
 use crate::peer::{PeerConnection, StreamPeer};
 use crate::routing::OutboundRoute;
-use causeway_model::Defaults;
-use causeway_wire::view::ServiceView;
+use causeway_model::{Defaults, PortKey};
+use causeway_wire::view::{MAX_SILENT_WAIT, ServiceView};
+use futures_util::future::join_all;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
@@ -28,8 +29,8 @@ pub(super) struct SilentEndpoints {
     waiting: Semaphore,
 }
 
-/// Set once a call counts as waiting.
-pub(super) type WaitPermit<'a> = Option<SemaphorePermit<'a>>;
+/// Set once a call counts as waiting, with the end of its wait.
+pub(super) type WaitPermit<'a> = Option<(SemaphorePermit<'a>, Instant)>;
 
 impl SilentEndpoints {
     /// Waiting calls leave most of the sidecar's `max_connections` to other services.
@@ -45,41 +46,37 @@ impl SilentEndpoints {
         *self.defaults.borrow() >= Defaults::V0_3
     }
 
-    /// The connections to the present and recent endpoints of `route`, if the call may wait.
-    fn peers<'a>(
-        &'a self,
-        route: &OutboundRoute,
-        permit: &mut WaitPermit<'a>,
-    ) -> Vec<Arc<PeerConnection>> {
+    /// Until when the call may wait, if it may.
+    fn deadline<'a>(&'a self, permit: &mut WaitPermit<'a>) -> Option<Instant> {
+        let now = Instant::now();
         if permit.is_none() && self.is_enabled() {
-            *permit = self.waiting.try_acquire().ok();
+            *permit = Some((self.waiting.try_acquire().ok()?, now + MAX_SILENT_WAIT));
         }
-        if permit.is_none() {
-            return Vec::new();
-        }
+        permit.as_ref().map(|(_, deadline)| *deadline).filter(|deadline| now < *deadline)
+    }
+
+    /// The connections to the present and recent endpoints of `route`.
+    fn peers(&self, route: &OutboundRoute) -> Vec<Arc<PeerConnection>> {
         let known = self.pool.balancers().for_port(&route.service, route.port).endpoints();
         self.pool.peers_where(|target| known.contains(&target))
     }
 
-    /// Waits while the service has no endpoint, and a former one does not respond.
+    /// Waits while the service has only silent endpoints. Returns whether one is usable then.
     pub(super) async fn wait_for_lease<'a>(
         &'a self,
         route: &OutboundRoute,
         permit: &mut WaitPermit<'a>,
-    ) {
+    ) -> bool {
+        let Some(deadline) = self.deadline(permit) else { return false };
         let mut view = route.view.clone();
-        for peer in self.peers(route, permit) {
-            let may_return = |view: &Arc<ServiceView>| {
-                view.offers.iter().any(|offer| offer.cluster.id == peer.cluster)
-                    && !CandidateSelector::has_healthy(view, route.port)
-                    && !CandidateSelector::has_unhealthy(view, route.port)
-            };
-            tokio::select! {
-                biased;
-                _ = view.wait_for(|view| !view.as_ref().is_some_and(may_return)) => {}
-                () = peer.wait_response() => {}
-            }
-        }
+        let silence = async {
+            // without updates, there is nothing to wait for
+            let _ = view.wait_for(|view| !has_only_silent(view.as_deref(), route.port)).await;
+            // gateways do not report a single pod, or a silence from before their start
+            join_all(self.peers(route).iter().map(|peer| wait_for_return(peer, route))).await;
+        };
+        timeout_at(deadline, silence).await.is_ok()
+            && route.view.borrow().as_ref().is_some_and(|view| has_endpoint(view, route.port))
     }
 
     /// Whether silence explains the `failure` of a round. If so, pauses before the next one.
@@ -91,7 +88,10 @@ impl SilentEndpoints {
     ) -> bool {
         let is_silence =
             is_unreachable(failure) || matches!(failure, OutboundError::NoGateway { .. });
-        if !is_silence || !self.peers(route, permit).iter().any(|peer| peer.was_silent()) {
+        let may_return = is_silence
+            && (has_only_endpoint_changed(route)
+                || self.peers(route).iter().any(|peer| peer.was_silent()));
+        if !may_return || self.deadline(permit).is_none() {
             return false;
         }
         tracing::debug!("only silent endpoints are left: waiting for another round");
@@ -130,6 +130,39 @@ impl SilentEndpoints {
         })
         .await;
     }
+}
+
+/// Waits while `route` has no endpoint, and its former endpoint `peer` does not respond.
+async fn wait_for_return(peer: &Arc<PeerConnection>, route: &OutboundRoute) {
+    let may_return = |view: &Arc<ServiceView>| {
+        view.offers.iter().any(|offer| offer.cluster.id == peer.cluster)
+            && !has_endpoint(view, route.port)
+    };
+    let mut view = route.view.clone();
+    tokio::select! {
+        biased;
+        _ = view.wait_for(|view| !view.as_ref().is_some_and(may_return)) => {}
+        () = peer.wait_response() => {}
+    }
+}
+
+fn has_endpoint(view: &ServiceView, port: PortKey) -> bool {
+    CandidateSelector::has_healthy(view, port) || CandidateSelector::has_unhealthy(view, port)
+}
+
+fn has_only_silent(view: Option<&ServiceView>, port: PortKey) -> bool {
+    view.is_some_and(|view| {
+        view.offers.iter().any(|offer| offer.has_silent && offer.ports.protocol(port).is_some())
+            && !has_endpoint(view, port)
+    })
+}
+
+/// Whether the last endpoint has lost its lease during this round, or has regained it.
+fn has_only_endpoint_changed(route: &OutboundRoute) -> bool {
+    let view = route.view.borrow();
+    let offers = view.iter().flat_map(|view| &view.offers);
+    let total: u64 = offers.map(|offer| u64::from(offer.total)).sum();
+    view.has_changed() && (total == 1 || has_only_silent(view.as_deref(), route.port))
 }
 
 /// Waits for the deadline of `attempt`, which starts again after each silence.

@@ -90,6 +90,7 @@ mod tests {
             endpoints: Vec::new(),
             evacuated: Default::default(),
             policy_digest: None,
+            has_silent: false,
         };
         let offers = (1..).zip(clusters).map(offer).collect();
         Some(Arc::new(ServiceView { name: "pay.shop".parse().unwrap(), offers }))

@@ -153,7 +153,13 @@ mod tests {
     }
 
     fn endpoints() -> LinkMessage {
-        Endpoints { handle: ServiceHandle(1), endpoints: Vec::new(), policy_digest: None }.into()
+        Endpoints {
+            handle: ServiceHandle(1),
+            endpoints: Vec::new(),
+            policy_digest: None,
+            has_silent: false,
+        }
+        .into()
     }
 
     fn heartbeat() -> LinkMessage {

@@ -4,13 +4,16 @@
 //! connections when there is also a [`DeathProof`]. Each gateway decides by itself.
 
 mod observer;
+mod silent_services;
 #[cfg(test)]
 mod tests;
 
 pub(super) use observer::check_continuously;
 
-use causeway_model::WorkloadId;
+use causeway_model::{Health, ServiceName, WorkloadId};
 use causeway_presence::WorkloadRow;
+use causeway_wire::view::MAX_SILENT_WAIT;
+use silent_services::SilentServices;
 use std::collections::{BTreeSet, HashMap};
 use std::hash::{BuildHasher, RandomState};
 use std::net::{IpAddr, SocketAddr};
@@ -59,6 +62,8 @@ struct TrackedWorkload {
     since: Instant,
     is_deregistered: bool,
     is_dead: bool,
+    /// Its healthy services. While it is absent, they count in [`DeathTracker::silent`].
+    services: Box<[ServiceName]>,
     /// From the time of its lease. NAT or a firewall may refuse datagrams for an open port.
     observed: LivenessCheck,
     /// Hashes of its identity and of its key, each with its own IP address.
@@ -77,6 +82,7 @@ pub(super) struct DeathTracker {
     holders: HashMap<u64, WorkloadId>,
     /// Addresses that refuse datagrams for a live workload. They do not answer every check.
     refusing_hosts: HashMap<IpAddr, WorkloadId>,
+    silent: SilentServices,
     hasher: RandomState,
     schedule: BTreeSet<(Instant, WorkloadId)>,
 }
@@ -100,6 +106,7 @@ impl DeathTracker {
                 since: now,
                 is_deregistered: false,
                 is_dead: false,
+                services: Box::default(),
                 observed: LivenessCheck::default(),
                 identity: self.hasher.hash_one((&row.identity, ip)),
                 key,
@@ -112,7 +119,10 @@ impl DeathTracker {
             tracked.since = now;
             tracked.is_deregistered = false;
             tracked.is_dead = false;
+            self.silent.remove(&tracked.services);
         }
+        let healthy = row.services.iter().filter(|served| served.health == Health::Healthy);
+        tracked.services = healthy.map(|served| served.name.clone()).collect();
         self.check_at(now, row.workload);
     }
 
@@ -125,9 +135,27 @@ impl DeathTracker {
     /// Records that `workload` has no lease at any gateway.
     pub(super) fn handle_absent(&mut self, now: Instant, workload: WorkloadId) {
         let Some(tracked) = self.workloads.get_mut(&workload) else { return };
-        tracked.is_present = false;
+        if std::mem::take(&mut tracked.is_present) {
+            self.silent.add(&tracked.services);
+        }
         tracked.since = now;
         self.check_at(now, workload);
+    }
+
+    /// Whether an endpoint of `service` has fallen silent, and is worth waiting for.
+    pub(super) fn has_silent(&self, service: &ServiceName) -> bool {
+        self.silent.contains(service)
+    }
+
+    /// Stops waiting for `workload` if it is dead or has been silent for long. Then returns its
+    /// services.
+    pub(super) fn end_wait(&mut self, now: Instant, workload: WorkloadId) -> Vec<ServiceName> {
+        let Some(tracked) = self.workloads.get_mut(&workload) else { return Vec::new() };
+        if tracked.is_present || !tracked.is_dead && now < tracked.since + MAX_SILENT_WAIT {
+            return Vec::new();
+        }
+        self.silent.remove(&tracked.services);
+        std::mem::take(&mut tracked.services).into()
     }
 
     pub(super) fn next_due(&self) -> Option<Instant> {
@@ -139,7 +167,8 @@ impl DeathTracker {
         while self.next_due()? <= now {
             let (_, workload) = self.schedule.pop_first()?;
             let tracked = self.workloads.get(&workload)?;
-            if tracked.is_present || now < tracked.since + RETENTION {
+            if tracked.is_present || now < tracked.since + RETENTION || !tracked.services.is_empty()
+            {
                 return Some((workload, tracked.observed.clone()));
             }
             self.refusing_hosts.retain(|_, example| *example != workload);

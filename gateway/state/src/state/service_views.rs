@@ -199,7 +199,13 @@ impl ServiceViews {
             endpoints: endpoint_views(keys, selected),
             evacuated,
             policy_digest: None,
+            has_silent: healthy == 0 && self.workloads.deaths.lock().has_silent(name),
         })
+    }
+
+    /// [`Offer::has_silent`] of this cluster's offer of `name`.
+    pub fn has_silent(&self, name: &ServiceName) -> bool {
+        !self.workloads.has_healthy(name) && self.workloads.deaths.lock().has_silent(name)
     }
 
     /// The evacuations of this cluster, as they apply to `name`.
@@ -383,6 +389,7 @@ fn peer_offer(
         cluster: link.peer.clone(),
         evacuated,
         policy_digest: peer.endpoints.policy_digest(import.handle()),
+        has_silent: stale.is_none() && peer.endpoints.has_silent(import.handle()),
         ..import.offer(stale, &endpoints)
     };
     let may_merge = match &link.merge_namespaces {

@@ -195,6 +195,11 @@ impl LiveWorkloads {
         self.deaths.lock().is_dead(workload)
     }
 
+    pub(super) fn has_healthy(&self, service: &ServiceName) -> bool {
+        let (healthy, _) = self.table.lock().presence.counts(service);
+        healthy > 0
+    }
+
     /// Records a sidecar's trust report.
     pub fn record_trust_report(&self, workload: WorkloadId, report: TrustReport) {
         self.table.lock().trust_reports.report(workload, report);

@@ -289,6 +289,7 @@ fn service() -> ServiceView {
         endpoints: endpoints(),
         evacuated: Default::default(),
         policy_digest: None,
+        has_silent: false,
     };
     let imported = Offer {
         cluster: facts("phx", 2),

@@ -47,10 +47,18 @@ pub(crate) fn messages() -> Examples<LinkMessage> {
         .with("send-snapshot", SendSnapshot {})
         .with("have-exports", HaveExports { epoch: Epoch(3), revision: Revision(300) })
         .with("use-services", UseServices { handles: vec![handle] })
-        .with("endpoints", Endpoints { handle, endpoints: endpoints(), policy_digest: None })
+        .with(
+            "endpoints",
+            Endpoints { handle, endpoints: endpoints(), policy_digest: None, has_silent: false },
+        )
         .with(
             "endpoints-with-policies",
-            Endpoints { handle, endpoints: Vec::new(), policy_digest: Some(PolicyDigest([7; 8])) },
+            Endpoints {
+                handle,
+                endpoints: Vec::new(),
+                policy_digest: Some(PolicyDigest([7; 8])),
+                has_silent: true,
+            },
         )
         .with("watch-instances", WatchPeerInstances { instances: instances.clone() })
         .with("instances-gone", PeerInstancesGone { instances })

@@ -70,6 +70,7 @@ impl<'a> ImportedOffer<'a> {
             endpoints: endpoints.iter().take(MAX_ENDPOINTS).cloned().collect(),
             evacuated: Default::default(),
             policy_digest: None,
+            has_silent: false,
         }
     }
 }

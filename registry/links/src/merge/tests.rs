@@ -27,6 +27,7 @@ fn offer(id: u32, at: &str, list: &[&str]) -> Offer {
         endpoints: Vec::new(),
         evacuated: Default::default(),
         policy_digest: None,
+        has_silent: false,
     }
 }
 

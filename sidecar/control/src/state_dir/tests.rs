@@ -81,6 +81,7 @@ fn known(ca: &ClusterCa) -> StateSnapshot {
         endpoints: vec![endpoint],
         evacuated: Default::default(),
         policy_digest: None,
+        has_silent: false,
     };
     let gateway = GatewayFacts {
         node: NodeId(u64::MAX - 1),

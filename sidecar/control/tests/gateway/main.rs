@@ -140,6 +140,7 @@ fn view(service: &str) -> ServiceView {
         endpoints: Vec::new(),
         evacuated: Default::default(),
         policy_digest: None,
+        has_silent: false,
     };
     ServiceView { name: name(service), offers: vec![offer] }
 }

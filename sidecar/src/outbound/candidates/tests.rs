@@ -40,6 +40,7 @@ fn offer(id: u32, place: &str, endpoints: Vec<EndpointView>) -> Offer {
         endpoints,
         evacuated: Default::default(),
         policy_digest: None,
+        has_silent: false,
     }
 }
 

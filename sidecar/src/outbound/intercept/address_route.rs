@@ -115,6 +115,7 @@ fn view_of(
         endpoints: endpoint.into_iter().cloned().collect(),
         evacuated: Default::default(),
         policy_digest: None,
+        has_silent: false,
     };
     Some(Arc::new(ServiceView { name: target.service.clone(), offers: vec![offer] }))
 }

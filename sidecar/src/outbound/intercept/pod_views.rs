@@ -159,6 +159,7 @@ mod tests {
                 endpoints: others.iter().copied().map(of_instance).collect(),
                 evacuated: Default::default(),
                 policy_digest: None,
+                has_silent: false,
             };
             let handle = Some(causeway_model::ServiceHandle(7));
             let far = Offer { handle, ..own.clone() };

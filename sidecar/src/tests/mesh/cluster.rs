@@ -71,6 +71,7 @@ impl Cluster {
             endpoints: Vec::new(),
             evacuated: Default::default(),
             policy_digest: None,
+            has_silent: false,
         }
     }
 

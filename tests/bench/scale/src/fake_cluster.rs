@@ -186,6 +186,7 @@ impl Peer {
             handle,
             endpoints: (0..MAX_ENDPOINTS as u64).map(endpoint).collect(),
             policy_digest: None,
+            has_silent: false,
         }
     }
 }

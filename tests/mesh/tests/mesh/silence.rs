@@ -3,7 +3,7 @@
 use crate::traffic::{echo, echoes, echoing, ended};
 use causeway_test_mesh::{Mesh, SOON, Service, get, wait_until};
 use rustix::process::Signal;
-use std::io::{Read, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::sync::mpsc::sync_channel;
 use std::time::{Duration, Instant};
@@ -75,6 +75,30 @@ fn new_calls_wait_for_the_only_endpoint_until_it_returns_or_is_dead() {
         }
     }
     pay.process.kill();
+}
+
+#[test]
+fn a_first_call_waits_for_a_paused_endpoint() {
+    let mesh = Mesh::new("silence-first");
+    let iad = mesh.cluster("iad").flag("--defaults", "0.3").start();
+    let phx = mesh.cluster("phx").flag("--defaults", "0.3").start();
+    mesh.link(&iad, &phx);
+    let service = Service::echo();
+    let pay = mesh.sidecar(&iad, "pay").serve("pay.shop:80/opaque", service.addr()).start();
+    mesh.ok(&["export", "pay.shop", "--context", "iad"]);
+    pay.process.signal(Signal::STOP);
+    let clients = [(&iad, "near"), (&phx, "far")]
+        .map(|(cluster, name)| mesh.sidecar(cluster, name).listen(PAY).start());
+    let calls = clients.each_ref().map(|client| TcpStream::connect(client.addr(PAY)).unwrap());
+    for mut call in &calls {
+        call.set_read_timeout(Some(Duration::from_secs(4))).unwrap();
+        assert_eq!(call.read(&mut [0]).unwrap_err().kind(), ErrorKind::WouldBlock);
+    }
+    pay.process.signal(Signal::CONT);
+    for call in &calls {
+        call.set_read_timeout(Some(SOON)).unwrap();
+        echo(call).unwrap();
+    }
 }
 
 #[test]

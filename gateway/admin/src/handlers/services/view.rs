@@ -166,6 +166,7 @@ pub(super) mod tests {
         Offered {
             evacuated: Default::default(),
             policy_digest: None,
+            has_silent: false,
             identities: vec![format!("spiffe://{name}.mesh/ns/shop/sa/payments").parse().unwrap()],
             cluster,
             handle: None,

@@ -55,6 +55,11 @@ async fn check(state: GatewayState, workload: WorkloadId, earlier: LivenessCheck
         tracing::debug!(%workload, cause = ?proof, "a sidecar is dead: telling its peers");
         state.changes.notify(StateChange::WorkloadGone(workload));
     }
+    let mut services = state.workloads.deaths.lock().end_wait(Instant::now(), workload);
+    services.retain(|service| !state.workloads.has_healthy(service));
+    if !services.is_empty() {
+        state.changes.notify_services(services);
+    }
 }
 
 fn observe_pod(

@@ -12,7 +12,11 @@ fn attach(tracker: &mut DeathTracker, now: Instant, id: u64, key: u8, observed: 
     let row = WorkloadRow {
         workload: WorkloadId(id),
         identity: "spiffe://iad.mesh/ns/shop/sa/pay".parse().unwrap(),
-        services: Vec::new(),
+        services: vec![causeway_presence::WorkloadService {
+            name: "pay.shop".parse().unwrap(),
+            ports: Default::default(),
+            health: Health::Healthy,
+        }],
         locality: Locality { region: "r".into(), zone: "z".into() },
         weight: 1,
         overlay: observed.source.into_iter().collect(),
@@ -69,6 +73,7 @@ fn a_deregistered_workload_is_dead_and_later_forgotten() {
     tracker.handle_deregister(SILENT);
     let (workload, earlier) = tracker.take_due(now).unwrap();
     assert_eq!(tracker.handle_observation(now, workload, earlier), Some(Deregistered));
+    tracker.end_wait(now, workload);
     assert!(tracker.take_due(now + RETENTION).is_none());
     assert!(tracker.workloads.is_empty() && tracker.holders.is_empty());
 }
@@ -83,4 +88,19 @@ fn a_handover_behind_a_rate_limited_firewall_is_no_proof() {
     tracker.handle_observation(later, WorkloadId(2), at_port(8, false));
     tracker.handle_absent(later, SILENT);
     assert_eq!(tracker.handle_observation(later + SUCCESSOR_DELAY, SILENT, at_port(7, true)), None);
+}
+
+#[test]
+fn a_service_waits_for_a_silent_endpoint_until_it_returns_is_dead_or_is_late() {
+    let now = Instant::now();
+    let pay = "pay.shop".parse().unwrap();
+    for (waited, is_refused, waits) in [(100, false, true), (1, true, false), (131, false, false)] {
+        let mut tracker = silent(now, at_port(7, false));
+        let later = now + Duration::from_secs(waited);
+        tracker.handle_observation(later, SILENT, at_port(7, is_refused));
+        assert_eq!(tracker.end_wait(later, SILENT).is_empty(), waits);
+        assert_eq!(tracker.has_silent(&pay), waits);
+        attach(&mut tracker, later, 1, 1, at_port(7, false));
+        assert!(!tracker.has_silent(&pay));
+    }
 }

@@ -127,6 +127,7 @@ impl<'a> PlatformRules<'a> {
             if open.is_empty() {
                 // With its ports the name still resolves, and calls fail with a reason.
                 offer.healthy = 0;
+                offer.has_silent = false;
                 offer.endpoints.clear();
             } else {
                 offer.ports = PortSet::try_from(open).unwrap_or_default();

@@ -27,6 +27,7 @@ pub(super) fn view(service: &str, healthy: u32) -> ServiceView {
         endpoints: Vec::new(),
         evacuated: Default::default(),
         policy_digest: None,
+        has_silent: false,
     };
     ServiceView { name: name(service), offers: vec![offer] }
 }
