@@ -5,8 +5,10 @@ mod known_paths;
 mod loss_filter;
 mod model;
 mod outage;
+mod pacing;
 
 pub(crate) use known_paths::{KnownPath, KnownPaths};
+pub(crate) use pacing::{PacedTask, is_paced};
 
 use crate::redundancy::{
     ClosePacket, DuplicationReason, FIRST_FLIGHT_BYTES, MAX_REDUNDANT_IN_FLIGHT, ResendMark,
@@ -29,6 +31,8 @@ const MAX_SMALL_WRITE: usize = 8 << 10;
 const WRITE_OVERHEAD: u64 = 128;
 /// How long a peer may delay an ACK.
 const MAX_ACK_DELAY: Duration = Duration::from_millis(25);
+/// How late a timer may be without lowering a paced rate.
+const TIMER_DELAY: Duration = Duration::from_millis(2);
 /// quinn does not pace a window of this size.
 const UNPACED_WINDOW: u64 = 1 << 32;
 
@@ -47,6 +51,7 @@ impl ControllerFactory for CongestionFactory {
             acked: 0,
             is_seeded: false,
             tail: None,
+            paced_until: now,
         })
     }
 }
@@ -151,6 +156,8 @@ struct CongestionController {
     is_seeded: bool,
     /// When the last small write was sent, and its mark, while no ACK has told whether it arrived.
     tail: Option<(Instant, ResendMark)>,
+    /// When the next packet may be sent, while the connection is paced.
+    paced_until: Instant,
 }
 
 impl CongestionController {
@@ -161,13 +168,34 @@ impl CongestionController {
         if self.in_flight + 2 * self.model.mtu() < window {
             return window;
         }
-        if self.shared.is_urgent.load(Relaxed) || self.shared.close.get().is_some() {
+        if self.is_urgent() {
             return self.in_flight + 3 * self.model.mtu();
         }
         if window < MIN_WINDOW {
-            return window + self.outage.bytes_if_congested(Instant::now(), self.model.mtu());
+            let rtt = self.model.smoothed_rtt;
+            return window + self.outage.bytes_if_congested(Instant::now(), self.model.mtu(), rtt);
         }
         window + self.outage.bytes(Instant::now(), self.model.mtu())
+    }
+
+    fn is_urgent(&self) -> bool {
+        self.shared.is_urgent.load(Relaxed) || self.shared.close.get().is_some()
+    }
+
+    /// The window that lets quinn send one packet within `limit` when it is due.
+    fn paced_window(&self, limit: u64) -> u64 {
+        let now = Instant::now();
+        if now < self.paced_until && !self.is_urgent() {
+            pacing::wake_at(self.paced_until);
+            return self.model.mtu();
+        }
+        if self.in_flight + self.model.mtu() < limit {
+            return UNPACED_WINDOW;
+        }
+        if let Some(time) = self.outage.next_check(now) {
+            pacing::wake_at(time);
+        }
+        limit
     }
 
     /// Which part of a transmit of `bytes` is not bulk data. `None` on a short path.
@@ -201,6 +229,11 @@ impl Controller for CongestionController {
         let room = self.model.window().saturating_sub(self.in_flight);
         self.outage.on_sent(now, bytes, room, self.model.mtu());
         self.in_flight += bytes;
+        if is_paced() {
+            let earliest = now.checked_sub(TIMER_DELAY).unwrap_or(now);
+            let from = self.paced_until.clamp(earliest, now);
+            self.paced_until = self.paced_until.max(from + self.model.pacing_delay(bytes));
+        }
         let is_small = bytes < self.model.mtu() || self.in_flight <= MAX_REDUNDANT_IN_FLIGHT;
         let duplication = if is_small && self.shared.is_redundant.load(Relaxed) {
             Some(DuplicationReason::Requested)
@@ -249,6 +282,7 @@ impl Controller for CongestionController {
             self.tail = None;
         }
         let ended = self.model.on_end_acks(now, in_flight + std::mem::take(&mut self.acked));
+        pacing::set_paced(self.model.needs_pacing());
         self.shared.window.store(self.model.window(), Relaxed);
         self.shared.bandwidth.store(self.model.bandwidth(), Relaxed);
         let Some(min_rtt) = self.model.min_rtt() else { return };
@@ -271,6 +305,9 @@ impl Controller for CongestionController {
 
     fn window(&self) -> u64 {
         let limit = self.send_limit();
+        if is_paced() {
+            return self.paced_window(limit);
+        }
         // quinn would spread the window over the length of the stall
         if self.model.has_stalled() && self.in_flight + self.model.mtu() < limit {
             return UNPACED_WINDOW;

@@ -53,7 +53,7 @@ pub use happy_eyeballs::{
 pub use metrics::OverlayMetrics;
 pub use overlay::{
     ActivityGuard, GatewayPathStatus, IDLE_PROBE_INTERVAL, MAX_ADDRESSES, MAX_GATEWAYS, Overlay,
-    OverlayAttachment, OverlayGateway, virtual_addr,
+    OverlayAttachment, OverlayGateway, PacketSource, virtual_addr,
 };
 pub use path_liveness::{PathState, PathTransition, ProbeTiming};
 pub use session_watchdog::SessionWatchdog;

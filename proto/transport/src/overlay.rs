@@ -15,6 +15,7 @@ mod next_hop;
 mod probe_schedule;
 mod prober;
 mod resend;
+mod silence;
 mod socket;
 mod socket_readiness;
 mod tcp_fallback;
@@ -38,6 +39,7 @@ use fragments::ReceivedFragments;
 use gateway_selection::NextHopTable;
 use quinn_udp::UdpSocketState;
 use resend::KeptTransmits;
+use silence::SilenceDetector;
 use socket_readiness::PolledSocket;
 use std::fmt;
 use std::io;
@@ -50,6 +52,7 @@ use tokio_util::sync::CancellationToken;
 
 pub(crate) use fragments::{fragment_size, fragmenting_addr};
 pub use probe_schedule::IDLE_PROBE_INTERVAL;
+pub use silence::PacketSource;
 
 /// Maximum number of gateways. Further ones are ignored.
 pub const MAX_GATEWAYS: usize = 64;
@@ -155,6 +158,8 @@ struct Inner {
     /// Serializes updates of `table`.
     edits: Mutex<()>,
     created_at: Instant,
+    silence: SilenceDetector,
+    gateway_silence: SilenceDetector,
     /// Wakes the prober when a path is added, keys change, or a path comes into use.
     wake: Notify,
     /// The number of [`ActivityGuard`]s.
@@ -235,6 +240,8 @@ impl Overlay {
             table: ArcSwap::default(),
             edits: Mutex::new(()),
             created_at: Instant::now(),
+            silence: SilenceDetector::default(),
+            gateway_silence: SilenceDetector::default(),
             wake: Notify::new(),
             active: AtomicUsize::new(0),
             gateway_changes: watch::Sender::new(()),
@@ -374,6 +381,14 @@ impl Overlay {
         hop.update(|path| path.expedite());
         self.inner.wake.notify_one();
         Some(last_answer)
+    }
+
+    /// Probes all gateways early.
+    pub fn probe_gateways(&self) {
+        for hop in self.inner.table.load().gateways.iter().flat_map(|gateway| &gateway.hops) {
+            hop.update(|path| path.expedite());
+        }
+        self.inner.wake.notify_one();
     }
 
     /// The socket's metrics.

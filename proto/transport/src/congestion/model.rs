@@ -31,6 +31,9 @@ const LARGE_PACKET_WINDOW: u64 = 2 << 20;
 const LARGE_PACKET_RATE: u64 = 2_000_000_000;
 /// Added to the RTT for the scheduling delays of the hosts. Also the shortest round.
 const HOST_DELAY: Duration = Duration::from_millis(2);
+const MIN_PACED_RTT: Duration = Duration::from_millis(8);
+/// A long stall inflates even the minimum RTT, and only the next packet can correct it.
+const MAX_PACING_DELAY: Duration = Duration::from_millis(25);
 /// How long the minimum RTT is valid.
 const MIN_RTT_TTL: Duration = Duration::from_secs(10);
 /// The bandwidth is the maximum of the last one to two periods of this many rounds.
@@ -161,6 +164,19 @@ impl CongestionModel {
     /// Whether a past stall makes the smoothed RTT much too long.
     pub(super) fn has_stalled(&self) -> bool {
         self.stall_ended.is_some()
+    }
+
+    /// Whether continuing loss keeps the window small, on a path that is long enough for timers.
+    pub(super) fn needs_pacing(&self) -> bool {
+        self.ceiling < MIN_WINDOW
+            && self.loss.is_elevated()
+            && self.min_rtt().is_some_and(|rtt| rtt >= MIN_PACED_RTT)
+    }
+
+    /// The time after `bytes` that spreads the window over the minimum RTT.
+    pub(super) fn pacing_delay(&self, bytes: u64) -> Duration {
+        let share = bytes as f64 / self.window() as f64;
+        self.min_rtt().unwrap_or_default().mul_f64(share).min(MAX_PACING_DELAY)
     }
 
     pub(super) fn mtu(&self) -> u64 {

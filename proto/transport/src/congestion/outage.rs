@@ -16,7 +16,10 @@ const FIRST_PERIOD: Duration = Duration::from_millis(300);
 const PERIODS: Backoff = Backoff::new(FIRST_PERIOD, Duration::MAX).with_factor(4);
 /// A smaller transmit may be only an ACK, which the window does not limit.
 const MIN_DATA_BYTES: u64 = 1000;
-const CONGESTED_PACKETS_PER_SECOND: u64 = 8;
+/// The time per extra packet on a congested path.
+const CONGESTED_INTERVAL: Duration = Duration::from_millis(125);
+/// After this long without an ACK, only keep-alives trigger extra packets.
+const MAX_TIMED_SILENCE: Duration = Duration::from_secs(4);
 
 #[derive(Clone, Debug)]
 pub(super) struct OutageAllowance {
@@ -45,9 +48,16 @@ impl OutageAllowance {
     }
 
     /// The same on a congested path, where a small window has long gaps between its ACKs.
-    pub(super) fn bytes_if_congested(&self, now: Instant, mtu: u64) -> u64 {
-        let silence = now.saturating_duration_since(self.last_ack);
-        self.bytes(now, mtu).min(silence.as_secs() * CONGESTED_PACKETS_PER_SECOND * mtu)
+    pub(super) fn bytes_if_congested(&self, now: Instant, mtu: u64, rtt: Duration) -> u64 {
+        let usual_gap = rtt.min(Duration::from_secs(1));
+        let overdue = now.saturating_duration_since(self.last_ack + usual_gap);
+        let packets = overdue.as_millis() / CONGESTED_INTERVAL.as_millis();
+        self.bytes(now, mtu).min(mtu.saturating_mul(packets.try_into().unwrap_or(u64::MAX)))
+    }
+
+    /// When to check whether that has grown.
+    pub(super) fn next_check(&self, now: Instant) -> Option<Instant> {
+        (now < self.last_ack + MAX_TIMED_SILENCE).then(|| now + CONGESTED_INTERVAL / 2)
     }
 
     fn is_paused(&self, now: Instant, mtu: u64) -> bool {

@@ -9,6 +9,7 @@ use super::backlog::BacklogReporter;
 use super::socket::datagrams_per_call;
 use super::socket_readiness::WritableWaiter;
 use super::timer::LazyTimer;
+use crate::congestion::PacedTask;
 use causeway_runtime::workers::{current_worker, spawn_in_place};
 use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, TokioRuntime};
 use quinn_udp::{EcnCodepoint, Transmit};
@@ -155,11 +156,12 @@ impl Runtime for BatchingRuntime {
         let socket = Arc::clone(&self.0);
         let mut waiter = WritableWaiter::default();
         let mut backlog = BacklogReporter::new(&socket.backlog);
+        let mut paced = PacedTask::default();
         spawn_in_place(poll_fn(move |cx| {
-            let mut polled = task.as_mut().poll(cx);
+            let mut polled = paced.poll(cx, |cx| task.as_mut().poll(cx));
             for _ in 0..EXTRA_POLLS {
                 if polled.is_pending() && socket.is_holding() {
-                    polled = task.as_mut().poll(cx);
+                    polled = paced.poll(cx, |cx| task.as_mut().poll(cx));
                 }
             }
             let is_finished = current_worker() == 0 || has_budget_remaining();

@@ -9,6 +9,7 @@ use super::gateway_selection::NextHopTable;
 use super::next_hop::NextHop;
 use super::socket_readiness::WritableWaiter;
 use super::{Inner, virtual_addr};
+use crate::congestion::is_paced;
 use crate::redundancy::{DuplicationReason, take_mark};
 use crate::tunnel::{TunnelBatch, is_tunnel_addr};
 use causeway_wire::packet::{DatagramKind, dcid};
@@ -63,8 +64,9 @@ impl AsyncUdpSocket for Inner {
             return Poll::Pending;
         }
         let table = self.table.load();
+        let clock = self.clock();
         for (meta, buf) in meta.iter_mut().zip(bufs).take(count) {
-            self.filter_batch(&table, meta, buf);
+            self.filter_batch(&table, meta, buf, clock);
             fragments.reassemble(meta, buf);
         }
         Poll::Ready(Ok(count))
@@ -79,6 +81,9 @@ impl AsyncUdpSocket for Inner {
     }
 
     fn max_transmit_segments(&self) -> usize {
+        if is_paced() {
+            return 1;
+        }
         self.state.max_gso_segments().min(datagrams_per_call(self.max_datagram().into()))
     }
 
@@ -323,12 +328,22 @@ impl Inner {
 
     /// Reduces `batch` to the packets for quinn. Setting `meta.len` to 0 makes quinn skip it.
     #[inline]
-    fn filter_batch(&self, table: &NextHopTable, meta: &mut RecvMeta, batch: &mut [u8]) {
+    fn filter_batch(
+        &self,
+        table: &NextHopTable,
+        meta: &mut RecvMeta,
+        batch: &mut [u8],
+        clock: u64,
+    ) {
         let Some(hop) = table.source(&normalize_source(meta.addr)) else {
             self.metrics.foreign_source.inc_by(meta.len.div_ceil(meta.stride.max(1)) as u64);
             meta.len = 0;
             return;
         };
+        if !hop.is_direct() {
+            self.gateway_silence.on_packet(clock);
+        }
+        self.silence.on_packet(clock);
         let len = meta.len.min(batch.len());
         meta.len = take_probes(&mut batch[..len], meta.stride, |bytes| {
             if !self.on_probe(table, hop, bytes, meta.dst_ip) {

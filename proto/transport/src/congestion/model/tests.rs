@@ -4,8 +4,10 @@ mod bottleneck;
 mod many_senders;
 mod senders;
 
+use super::CongestionModel;
 use bottleneck::{Bottleneck, MS, RTT};
 use senders::{SimulatedBbr, SimulatedCubic};
+use std::time::{Duration, Instant};
 
 #[test]
 fn random_loss_does_not_reduce_the_goodput() {
@@ -136,4 +138,12 @@ fn a_collapsed_window_reopens_while_a_past_stall_inflates_the_rtt() {
         link.model.on_ack(link.now, link.now - latest * MS, 100, false);
         assert_eq!(link.model.window() > super::MIN_WINDOW, is_open, "{smoothed}, {latest}");
     }
+}
+
+#[test]
+fn a_stall_does_not_delay_the_next_paced_packet() {
+    let start = Instant::now();
+    let mut model = CongestionModel::new(start, 1200);
+    model.on_ack(start + Duration::from_secs(30), start, 1200, false);
+    assert!(model.pacing_delay(1200) < Duration::from_millis(50));
 }
