@@ -22,12 +22,12 @@ mod end_user;
 mod http;
 mod identity_limit;
 mod load;
-mod pause_hold;
 mod peers;
 mod plaintext;
 mod platform_callers;
 mod refusal;
 mod request;
+mod silence_hold;
 mod stream_request;
 mod udp;
 mod unmeshed_caller;
@@ -36,9 +36,9 @@ pub(crate) use application::AppConnector;
 pub(crate) use end_user::EndUserVerifier;
 pub(crate) use identity_limit::IdentityCounts;
 pub(crate) use load::ApplicationLoad;
-pub(crate) use pause_hold::PauseHold;
 pub(crate) use plaintext::PlaintextProxy;
 pub(crate) use platform_callers::PlatformCallers;
+pub(crate) use silence_hold::SilenceHold;
 
 use crate::access_log::{AccessLogEntry, DryRunDenial};
 use crate::config::{InboundConfig, SidecarLimits};
@@ -71,6 +71,7 @@ use dry_run::record_dry_run_on_data;
 use refusal::{
     HEADER_TIMEOUT, StreamRefusal, record_unsent_reply, refuse_stream, refuse_without_header,
 };
+use silence_hold::CallPath;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -87,7 +88,7 @@ const STREAMS_PER_YIELD: usize = 8;
 pub(crate) struct InboundProxy {
     pub(crate) membership: Arc<MeshMembership>,
     pub(crate) policy: watch::Receiver<Arc<InboundPolicy>>,
-    pub(crate) pause_hold: Arc<PauseHold>,
+    pub(crate) silence_hold: Arc<SilenceHold>,
     /// The cluster's choice of default behavior.
     pub(crate) defaults: watch::Receiver<Defaults>,
     /// Verifies end-user tokens.
@@ -143,11 +144,23 @@ impl InboundProxy {
         })
     }
 
+    fn path_from(&self, peer: &PeerConnection) -> CallPath {
+        if peer.cluster == self.membership.cluster {
+            CallPath::OwnCluster
+        } else {
+            CallPath::OtherCluster
+        }
+    }
+
     fn spawn_stream(self: Arc<Self>, lease: StreamLease, halves: StreamHalves) {
         self.workers.count_stream();
         spawn_in_place(async move {
             let call = pin!(serve_stream(&self, lease.peer(), halves));
-            self.pause_hold.apply(call).await;
+            let path = match lease.peer().sidecar() {
+                Some(peer) => self.path_from(peer),
+                None => CallPath::OutsideOverlay,
+            };
+            self.silence_hold.apply(path, call).await;
         });
     }
 

@@ -61,16 +61,16 @@ class Cluster:
         )
         self.command(f"export {service}")
 
-    def start_client(self, index: int, peer: str) -> None:
+    def start_client(self, index: int, peer: str, port: str = "80") -> None:
         """Starts a sidecar that only calls the application of a cluster."""
         self._start(
             index,
             f"""sidecar --zone z1 --token-file {self._token("--account client")}
-            --listen 127.0.0.1:{traffic.MESH_PORT}=app-{peer}.test:80""",
+            --listen 127.0.0.1:{traffic.MESH_PORT}=app-{peer}.test:{port}""",
         )
 
-    def start_http_sidecar(self) -> None:
-        port = f"app-{self.name}.test:80/http"
+    def start_server(self, protocol: str) -> None:
+        port = f"app-{self.name}.test:80/{protocol}"
         self._start(
             APPLICATION,
             f"""sidecar --zone z1 --token-file {self._token(f"--service {port}")}

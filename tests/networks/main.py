@@ -11,6 +11,7 @@ import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+import denials
 import federation
 import generated
 import path_choice
@@ -19,8 +20,9 @@ import silence
 from system import Failure, run
 
 TIMEOUT_SECONDS = 900
-SCENARIOS = {**path_choice.SCENARIOS, **federation.SCENARIOS, **sharing.SCENARIOS}
+SCENARIOS = path_choice.SCENARIOS | federation.SCENARIOS | sharing.SCENARIOS | denials.SCENARIOS
 SILENCE = "silence-"
+UNTIMED = ("stable", "denial")
 
 
 def is_seed(scenario: str) -> bool:
@@ -66,11 +68,12 @@ def run_isolated(scenario: str) -> bool:
 
 
 def main() -> int:
-    names = ", ".join(SCENARIOS)
+    names = ", ".join(name for name in SCENARIOS if name not in denials.SCENARIOS)
     parser = argparse.ArgumentParser(prog="tests/networks/run")
     parser.add_argument("scenario", nargs="*", help=f"a seed, or one of {names} [default: paths]")
     parser.add_argument("--random", type=int, default=0, metavar="N", help="run N random seeds")
     parser.add_argument("--silence", type=int, default=0, metavar="N", help="run N random outages")
+    parser.add_argument("--denials", action="store_true", help="run all denial scenarios")
     parser.add_argument("--jobs", type=int, default=3, help="seeds at the same time")
     parser.add_argument("--inside", help=argparse.SUPPRESS)
     args = parser.parse_args()
@@ -81,9 +84,10 @@ def main() -> int:
             parser.error(f"unknown scenario {name}, expected a seed or one of: {names}")
     seeds = [str(random.getrandbits(24)) for _ in range(args.random)]
     seeds += [f"{SILENCE}{random.getrandbits(24)}" for _ in range(args.silence)]
-    scenarios = args.scenario + seeds or list(path_choice.SCENARIOS)
+    named = args.scenario + (list(denials.SCENARIOS) if args.denials else [])
+    scenarios = named + seeds or list(path_choice.SCENARIOS)
     # these compare rates, which other scenarios would disturb
-    timed = [name for name in scenarios if not is_seed(name) and not name.startswith("stable")]
+    timed = [name for name in scenarios if not is_seed(name) and not name.startswith(UNTIMED)]
     others = [name for name in scenarios if name not in timed]
     failed = [name for name in timed if not run_isolated(name)]
     with ThreadPoolExecutor(args.jobs) as pool:

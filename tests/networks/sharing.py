@@ -153,7 +153,7 @@ def ingress() -> None:
     with inside(b.client):
         argv = [sys.executable, "-m", "http.server", "-b", "127.0.0.1", str(SERVER_PORT)]
         subprocess.Popen(argv, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-    b.start_http_sidecar()
+    b.start_server("http")
     a.start_ingress("b")
     wait_for("the first call", lambda: expect("film" in http_get(a.client, MESH_PORT, "/"), "none"))
     with connect(a.client, 15) as connection, connection.makefile("rb") as response:

@@ -1,5 +1,6 @@
 """Pauses, disconnects or throttles a generated set of processes, beside plain TCP."""
 
+import os
 import random
 import signal
 import subprocess
@@ -36,6 +37,7 @@ class Fault:
         site = self.cluster.site
         if self.kind != "disconnected":
             self.process.send_signal(signal.SIGSTOP)
+            os.waitid(os.P_PID, self.process.pid, os.WSTOPPED)
             return
         for side in ("saddr", "daddr"):
             site.rule("fault", f"ip {side} {site.private(self.index)} drop")

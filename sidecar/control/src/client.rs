@@ -12,6 +12,7 @@ mod addresses;
 mod advice;
 mod configuration;
 mod configuration_feed;
+mod confirmation;
 mod decision_log;
 mod endpoint_lookup;
 mod gateway_resolver;
@@ -47,6 +48,7 @@ pub use instance_watches::InstanceWatchGuard;
 pub use registration::RegistrationError;
 pub use session_table::ControlStatus;
 pub use subscriptions::ServiceSubscription;
+pub use svid_status::RevokedSvid;
 pub use vips::VipQueryError;
 
 use crate::access_policies::ServedPolicies;

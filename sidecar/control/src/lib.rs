@@ -35,7 +35,7 @@ pub use bootstrap::{JoinedSidecar, bootstrap};
 pub use client::{
     AddressCache, AddressStatus, AddressWatch, BackendPolicies, BalancingWatch, ControlClient,
     ControlStatus, EndpointLookupError, ExportedDomains, InstanceWatchGuard, PlacementStatus,
-    RegistrationError, ServiceSubscription, VipQueryError,
+    RegistrationError, RevokedSvid, ServiceSubscription, VipQueryError,
 };
 pub use cloud_identity::{CloudProvider, METADATA_SERVICE};
 pub use cluster_names::ClusterNames;

@@ -151,6 +151,13 @@ impl<'a> CallPolicies<'a> {
     }
 
     fn evaluate_named(&self, policy: &Arc<InboundPolicy>, wanted: PortAccess<'_>) -> Verdict {
+        // what was received before the close can still be read
+        if let InboundCaller::Meshed(peer, _) = self.call.caller
+            && let Some(close) = peer.local_close()
+            && matches!(close.code, CloseCode::Revoked | CloseCode::NotLinked)
+        {
+            return Err(StreamRefusal::new(close.code, &close.text));
+        }
         let Some((service, port)) = self.call.named() else { return Ok(None) };
         let decision = self.decide(policy, service, port, wanted, |operation| {
             policy.authorize(self.call.principal(), service, operation)

@@ -2,6 +2,7 @@
 
 use super::InboundProxy;
 use super::refusal::StreamRefusal;
+use super::silence_hold::CallPath;
 use super::unmeshed_caller::{DialedApplication, UnmeshedCaller};
 use crate::config::SourceAddressMode;
 use crate::peer::{LocalIngress, PeerConnection, StreamPeer};
@@ -60,6 +61,13 @@ impl<'a> InboundCall<'a> {
                 Some((&header.service, port_of(header)))
             }
             InboundCaller::Unmeshed(_) => None,
+        }
+    }
+
+    pub(super) fn path(&self) -> CallPath {
+        match self.caller {
+            InboundCaller::Meshed(peer, _) => self.inbound.path_from(peer),
+            InboundCaller::Ingress(..) | InboundCaller::Unmeshed(_) => CallPath::OutsideOverlay,
         }
     }
 

@@ -15,6 +15,7 @@ mod client_limits;
 mod external_checks;
 mod failure;
 mod half_close;
+mod held_body;
 mod upstream;
 
 pub(super) use admission::supervise_upload;
@@ -35,6 +36,7 @@ use causeway_http::{
     SendRequestError, binds_connection, content_length,
 };
 use causeway_wire::data::REQUEST_ACCEPT_DELAY;
+use held_body::HeldBody;
 use http::{HeaderMap, Request, Response, Version};
 use hyper::body::Body;
 use std::fmt::Display;
@@ -103,6 +105,7 @@ pub(super) async fn serve_request(
     };
     let mut upstream = Upstream::select(call, admission.request())?;
     let replay_interest = Arc::new(());
+    let body = HeldBody::new(body, call);
     let mut body = ReplayBody::new(access.watch_upload(body), &replay_interest);
     let interim = responder.interim_responses(&admission.request().head.headers);
     let mut measured = upstream.measure();

@@ -154,9 +154,13 @@ impl InboundProxy {
         peer: &Arc<PeerConnection>,
         direct: &[std::net::SocketAddr],
     ) {
-        let _datagrams = peer
-            .flows
-            .read(&peer.connection, self.metrics.udp.direction(TrafficDirection::Inbound));
+        let hold = Arc::clone(&self.silence_hold);
+        let path = self.path_from(peer);
+        let _datagrams = peer.flows.read(
+            &peer.connection,
+            self.metrics.udp.direction(TrafficDirection::Inbound),
+            move |cx| hold.poll_data_released(path, cx),
+        );
         let open = &self.metrics.direction(TrafficDirection::Inbound).peers;
         open.inc();
         tracing::debug!(%peer, identity = %peer.identity, "a peer connected");

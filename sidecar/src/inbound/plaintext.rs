@@ -11,6 +11,7 @@ use super::authorization::{CallPolicies, PortAccess, wait_policy_refusal};
 use super::call::{InboundCall, InboundCaller};
 use super::http::client_limits;
 use super::refusal::StreamRefusal;
+use super::silence_hold::CallPath;
 use super::unmeshed_caller::{DialedApplication, UnmeshedCaller};
 use super::{AppConnector, InboundProxy};
 use crate::access_log::AccessLogEntry;
@@ -125,7 +126,7 @@ impl PlaintextProxy {
                 let mut serving = pin!(call.serve(&tcp, &mut access));
                 let unless_held = poll_fn(|cx| {
                     if let Some(inbound) = proxy.mesh.get() {
-                        ready!(inbound.pause_hold.poll_released(cx));
+                        ready!(inbound.silence_hold.poll_released(CallPath::OutsideOverlay, cx));
                     }
                     serving.as_mut().poll(cx)
                 });

@@ -24,6 +24,7 @@ use rustc_hash::FxHashMap;
 use std::future::pending;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
@@ -409,8 +410,11 @@ impl PeerPool {
 
     async fn supervise(&self, peer: &Arc<PeerConnection>, direct: &[SocketAddr]) {
         let metrics = &self.connector.metrics;
-        let _datagrams =
-            peer.flows.read(&peer.connection, metrics.udp.direction(TrafficDirection::Outbound));
+        let _datagrams = peer.flows.read(
+            &peer.connection,
+            metrics.udp.direction(TrafficDirection::Outbound),
+            |_| Poll::Ready(()),
+        );
         let open = &metrics.direction(TrafficDirection::Outbound).peers;
         open.inc();
         tracing::debug!(endpoint = %peer, identity = %peer.identity, "connected");

@@ -5,6 +5,7 @@
 //! closes a connection; an expired SVID or a root dropped after rotation does not. Revocation of
 //! the local SVID also closes it, because the peer's close is not delivered to a revoked workload.
 
+use causeway_control::RevokedSvid;
 use causeway_identity::{BundleStore, PeerTrust, SvidSource, VerifyError};
 use causeway_transport::{Connection, close, peer_chain};
 use causeway_wire::CloseCode;
@@ -146,12 +147,23 @@ impl TrustMonitor {
         }
     }
 
+    /// Closes the connections on which this side has presented `svid`.
+    pub(crate) fn close_revoked(&self, svid: &RevokedSvid) {
+        for monitored in self.connections() {
+            if monitored.own_trust.as_ref().is_some_and(|own| *own.key() == svid.key) {
+                monitored.end(LocalClose { code: CloseCode::Revoked, text: svid.cause.clone() });
+            }
+        }
+    }
+
+    /// A copy, to avoid holding the lock.
+    fn connections(&self) -> Vec<Arc<MonitoredConnection>> {
+        self.table.monitored.lock().values().cloned().collect()
+    }
+
     /// Evaluates all connections against the current bundles.
     pub(crate) fn evaluate_all(&self) {
-        // copy the list to avoid holding the lock
-        let all: Vec<Arc<MonitoredConnection>> =
-            self.table.monitored.lock().values().cloned().collect();
-        for monitored in all {
+        for monitored in self.connections() {
             if let Some(local_close) = monitored.evaluate(&self.bundles) {
                 let identity = monitored.peer_trust.id();
                 let reason = local_close.code.reason().as_str();

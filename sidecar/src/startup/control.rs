@@ -1,8 +1,9 @@
 //! Adapts the control plane client for the data path.
 
 use crate::config::{SidecarConfig, services};
+use crate::inbound::SilenceHold;
 use crate::names::ServiceWatch;
-use crate::peer::InstanceDiscovery;
+use crate::peer::{InstanceDiscovery, TrustMonitor};
 use crate::served_services::{ServedPorts, port_bindings};
 use causeway_control::{
     ControlClient, ControlStatus, RegistrationError, ServedPolicies, ServiceSubscription,
@@ -11,6 +12,7 @@ use causeway_model::{ClusterId, ServiceName, WorkloadId};
 use causeway_policy::{AccessRules, InboundPolicy};
 use causeway_runtime::{ReadyGuard, Tasks};
 use causeway_wire::control::ServiceAccess;
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -95,13 +97,16 @@ fn service_rules(entry: &ServiceAccess) -> (ServiceName, AccessRules) {
     (entry.service.clone(), rules.with_selections(entry.selections.clone()))
 }
 
+type RecompilePolicy = dyn Fn() + Send + Sync;
+
 /// The inbound policy, recompiled when exports, access policies, served or assigned ports change.
+/// The function does that at once, and makes open calls check it.
 pub(super) fn policy(
     config: &SidecarConfig,
     control: &ControlClient,
     mut served: ServedPorts,
     tasks: &Tasks,
-) -> watch::Receiver<Arc<InboundPolicy>> {
+) -> (watch::Receiver<Arc<InboundPolicy>>, Arc<RecompilePolicy>) {
     let own = control.cluster().trust_domain;
     let mut exported = control.exported();
     let mut access = control.access();
@@ -131,6 +136,10 @@ pub(super) fn policy(
         )
     };
     let (sender, policy) = watch::channel(compile());
+    let sender = Mutex::new(sender);
+    // locked first, so that an older result cannot replace a newer one
+    let recompile = Arc::new(move || drop(sender.lock().send_replace(compile())));
+    let on_change = Arc::clone(&recompile);
     let stop = tasks.token();
     tasks.spawn("inbound policy", async move {
         loop {
@@ -142,8 +151,31 @@ pub(super) fn policy(
                 changed = served.changed() => if changed.is_err() { return },
                 changed = backends.changed() => if changed.is_err() { return },
             }
-            sender.send_replace(compile());
+            on_change();
         }
     });
-    policy
+    (policy, recompile)
+}
+
+/// Runs `hold` until `stop` is cancelled.
+pub(super) async fn refresh_after_silences(
+    hold: Arc<SilenceHold>,
+    control: ControlClient,
+    trust: TrustMonitor,
+    recompile: Arc<RecompilePolicy>,
+    stop: CancellationToken,
+) {
+    // other tasks do the same, but perhaps only after the calls have run
+    let enforce = || {
+        if let Some(svid) = control.revoked_svid() {
+            trust.close_revoked(&svid);
+        }
+        trust.evaluate_all();
+        recompile();
+    };
+    let refresh = || control.confirm_configuration().inspect(|_| enforce());
+    stop.run_until_cancelled(hold.run(refresh)).await;
+    // a revocation stops the process
+    enforce();
+    hold.stop().await;
 }

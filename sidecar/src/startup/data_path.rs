@@ -1,15 +1,15 @@
 //! Assembles the inbound and outbound proxies on the first worker.
 
 use super::capture::CaptureServices;
-use super::control::{ControlDiscovery, policy};
+use super::control::{ControlDiscovery, policy, refresh_after_silences};
 use super::ingress::BoundIngress;
 use super::listeners::ConfiguredListeners;
 use super::quiescence::InboundQuiescence;
 use crate::config::{ListenSpec, ServeSpec, SidecarConfig};
 use crate::health::{self, HealthMetrics, RefusingPorts};
 use crate::inbound::{
-    AppConnector, ApplicationLoad, EndUserVerifier, IdentityCounts, InboundProxy, PauseHold,
-    PlaintextProxy,
+    AppConnector, ApplicationLoad, EndUserVerifier, IdentityCounts, InboundProxy, PlaintextProxy,
+    SilenceHold,
 };
 use crate::names::ServiceDirectory;
 use crate::outbound::{
@@ -225,13 +225,21 @@ impl DataPathBuilder<'_> {
             &self.admission.metrics.keys,
             self.tasks,
         );
-        let pause_hold = PauseHold::new();
-        let run = Arc::clone(&pause_hold).run(self.control.status());
-        self.tasks.spawn("pauses", self.tasks.token().run_until_cancelled_owned(run).map(drop));
+        let (policy, recompile) =
+            policy(self.config, self.control, self.served.subscribe(), self.tasks);
+        let silence_hold = SilenceHold::new(self.overlay.clone());
+        let refresh = refresh_after_silences(
+            Arc::clone(&silence_hold),
+            self.control.clone(),
+            membership.trust.clone(),
+            recompile,
+            self.tasks.token(),
+        );
+        self.tasks.spawn_critical("silences", refresh);
         Arc::new(InboundProxy {
-            pause_hold,
+            silence_hold,
             membership: Arc::clone(membership),
-            policy: policy(self.config, self.control, self.served.subscribe(), self.tasks),
+            policy,
             authorizer: Arc::clone(&outbound.authorizer),
             defaults: self.control.defaults(),
             load: ApplicationLoad::default(),

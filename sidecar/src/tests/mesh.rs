@@ -297,7 +297,7 @@ impl Setup<'_> {
         let OutboundComponents { connections: outbound, flows, pool, authorizer, .. } =
             builder.build(&config, &tasks);
         let inbound = Arc::new(InboundProxy {
-            pause_hold: crate::inbound::PauseHold::new(),
+            silence_hold: crate::inbound::SilenceHold::new(overlay.clone()),
             membership: Arc::clone(&membership),
             policy,
             authorizer,

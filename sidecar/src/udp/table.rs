@@ -9,7 +9,7 @@ use causeway_wire::datagram::FlowId;
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 use std::convert::Infallible;
-use std::future::pending;
+use std::future::{pending, poll_fn};
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -66,18 +66,19 @@ impl FlowTable {
     }
 
     /// Dispatches the datagrams of `connection` to their flows. Without this, a peer could fill the
-    /// receive buffer.
+    /// receive buffer. Each batch waits for `poll_ready`.
     pub(crate) fn read(
         &self,
         connection: &Connection,
         all: &Arc<UdpDirectionMetrics>,
+        poll_ready: impl Fn(&Context<'_>) -> Poll<()> + Send + Sync + 'static,
     ) -> DatagramReader {
         let table = self.clone();
         let connection = connection.clone();
         let all = Arc::clone(all);
         let task = tokio::spawn(async move {
             // the connection's owner handles the close
-            let _ = table.run(&connection, &all).await;
+            let _ = table.run(&connection, &all, poll_ready).await;
         });
         AbortOnDropHandle::new(task)
     }
@@ -86,9 +87,11 @@ impl FlowTable {
         &self,
         connection: &Connection,
         all: &UdpDirectionMetrics,
+        poll_ready: impl Fn(&Context<'_>) -> Poll<()>,
     ) -> Result<(), ConnectionError> {
         loop {
             let first = connection.read_datagram().await?;
+            poll_fn(|cx| poll_ready(cx)).await;
             if self.deliver_batch(first, connection, all) {
                 tokio::task::yield_now().await;
             }

@@ -30,6 +30,8 @@ pub(super) struct SessionTable {
     pub(super) status: watch::Sender<ControlStatus>,
     /// Cancelled when deregistration begins.
     pub(super) leaving: CancellationToken,
+    /// Set until a gateway responds to a repeated registration that was sent after this time.
+    pub(super) confirmation_requested: watch::Sender<Option<Instant>>,
     requests: Mutex<BTreeMap<NodeId, mpsc::Sender<SessionRequest>>>,
 }
 
@@ -37,6 +39,12 @@ impl SessionTable {
     /// The request channels of all established sessions.
     pub(super) fn requests(&self) -> Vec<mpsc::Sender<SessionRequest>> {
         self.requests.lock().values().cloned().collect()
+    }
+
+    /// Records the response to a repeated registration that was `sent` then.
+    pub(super) fn confirm(&self, sent: Instant) {
+        self.confirmation_requested
+            .send_if_modified(|requested| requested.take_if(|at| *at <= sent).is_some());
     }
 
     pub(super) fn insert(&self, node: NodeId, requests: mpsc::Sender<SessionRequest>) {

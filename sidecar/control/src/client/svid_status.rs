@@ -27,11 +27,11 @@ pub(super) struct RequestedRenewal {
 
 /// A revoked SVID.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct RevokedSvid {
+pub struct RevokedSvid {
     /// SHA-256 of its key.
-    pub(super) key: [u8; 32],
+    pub key: [u8; 32],
     /// Who reported the revocation, and why.
-    pub(super) cause: String,
+    pub cause: String,
 }
 
 /// Status of this sidecar's SVID.

@@ -16,6 +16,7 @@ use causeway_runtime::InSpan;
 use causeway_runtime::workers::spawn_in_place;
 use http::{Request, Response};
 use http_body_util::BodyExt;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
@@ -122,7 +123,11 @@ impl PlaintextSession {
         if !self.is_refused {
             CallPolicies::of(&call).wait_until_known().await;
         }
-        serve_request(&call, &mut request, body, responder, &self.half_close, access).await?;
+        {
+            let served =
+                pin!(serve_request(&call, &mut request, body, responder, &self.half_close, access));
+            call.inbound.silence_hold.apply(call.path(), served).await?;
+        }
         supervise_upload(&call, &mut request).await;
         Ok(())
     }

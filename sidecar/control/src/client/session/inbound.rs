@@ -105,9 +105,11 @@ impl SessionReader {
         match message {
             ToSidecar::Registered(received) => {
                 let latest = self.context.pending().registration;
-                if latest.is_some_and(|(request, _)| request == received.request) {
+                if let Some((request, sent)) = latest
+                    && request == received.request
+                {
                     self.refusals = RefusalTracker::default();
-                    self.context.registered.send_replace(Some(Ok(())));
+                    self.publish_registration(Ok(()), sent);
                     self.context.emit(SessionEvent::Registered).await;
                     tracing::debug!("the gateway accepted the registration");
                     self.feed.handle(received.into(), Instant::now())?;
@@ -141,6 +143,15 @@ impl SessionReader {
             other => self.apply_update(other)?,
         }
         Ok(())
+    }
+
+    /// Publishes the result of the registration that was `sent` then.
+    fn publish_registration(&self, result: Result<(), Refusal>, sent: Instant) {
+        // exports follow the first acceptance
+        if matches!(*self.context.registered.borrow(), Some(Ok(()))) {
+            self.shared.sessions.confirm(sent);
+        }
+        self.context.registered.send_replace(Some(result));
     }
 
     /// Applies an update of the cached state.
@@ -256,7 +267,7 @@ impl SessionReader {
                 requested,
                 Instant::now(),
             );
-            self.context.registered.send_replace(Some(Err(refusal.clone())));
+            self.publish_registration(Err(refusal.clone()), requested);
             self.context.emit(SessionEvent::Refused { refusal, fatal }).await;
         } else {
             let gateway = self.context.node;

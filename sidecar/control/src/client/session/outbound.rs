@@ -69,6 +69,7 @@ pub(super) struct SessionWriter {
     trust: watch::Receiver<TrustReport>,
     exposed: watch::Receiver<Exposed>,
     register_result: watch::Receiver<Option<Result<(), Refusal>>>,
+    confirmation_requested: watch::Receiver<Option<std::time::Instant>>,
     /// The registration that was last sent.
     last_sent: LocalRegistration,
     sent_locality: Locality,
@@ -116,6 +117,7 @@ impl SessionWriter {
             trust: shared.identity.status.report(),
             exposed: shared.workload.exposed.subscribe(),
             register_result: context.registered.subscribe(),
+            confirmation_requested: shared.sessions.confirmation_requested.subscribe(),
             sent_locality: shared.workload.locality(),
             placement: shared.addresses.placement(),
             register_at: None,
@@ -183,7 +185,9 @@ impl SessionWriter {
                 _ = self.register_result.changed() => {
                     self.schedule_retry();
                     self.accept_reports();
+                    self.request_confirmation().await?;
                 }
+                _ = self.confirmation_requested.changed() => self.request_confirmation().await?,
                 Some(report) = self.reports.recv() => self.send(report).await?,
                 Some(request) = self.requests.recv() => self.send_request(request).await?,
                 () = tick(self.dry_runs.as_mut()) => self.report_dry_runs().await?,
@@ -222,6 +226,15 @@ impl SessionWriter {
             request
         };
         self.send(self.shared.workload.register_message(request, &self.last_sent)).await
+    }
+
+    /// Repeats an accepted registration while someone waits for a confirmation.
+    async fn request_confirmation(&mut self) -> Result<(), FrameError> {
+        let is_requested = self.confirmation_requested.borrow_and_update().is_some();
+        if is_requested && matches!(*self.register_result.borrow(), Some(Ok(()))) {
+            self.register().await?;
+        }
+        Ok(())
     }
 
     async fn sync_registration(&mut self) -> Result<(), FrameError> {
