@@ -1,12 +1,15 @@
 //! Buffers the start of a request body, so that it can be resent if the application refuses the
 //! request unprocessed.
 
+mod budget;
+
 use bytes::Bytes;
 use http::HeaderMap;
 use hyper::body::{Body, Frame, SizeHint};
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
+use tokio::sync::SemaphorePermit;
 
 /// Maximum number of buffered bytes.
 const MAX_BUFFERED_BYTES: usize = 64 << 10;
@@ -35,6 +38,7 @@ pub struct ReplayBody<B> {
     /// The frames read so far; `None` once a limit is exceeded.
     buffered: Option<Vec<ReplayFrame>>,
     bytes: usize,
+    reservation: Option<SemaphorePermit<'static>>,
     /// The index of the next frame to replay.
     next: usize,
     /// The size hint from before the first read.
@@ -54,6 +58,7 @@ impl<B> ReplayBody<B> {
             body,
             buffered: Some(Vec::new()),
             bytes: 0,
+            reservation: None,
             next: 0,
             hint,
             interest: Arc::downgrade(interest),
@@ -70,14 +75,25 @@ impl<B> ReplayBody<B> {
         self.buffered.as_ref()?.get(self.next)
     }
 
+    /// Returns whether the budget has room for the bytes so far.
+    fn reserve(&mut self) -> bool {
+        if self.bytes <= budget::FREE_BYTES {
+            return true;
+        }
+        self.reservation = self.reservation.take().or_else(budget::reserve);
+        self.reservation.is_some()
+    }
+
     fn buffer(&mut self, frame: &Frame<Bytes>) {
         self.bytes += frame.data_ref().map_or(0, Bytes::len);
         let parts = self.buffered.as_ref().map_or(0, Vec::len);
         if self.bytes > MAX_BUFFERED_BYTES
             || parts >= MAX_BUFFERED_FRAMES
             || self.interest.strong_count() == 0
+            || self.buffered.is_some() && !self.reserve()
         {
             self.buffered = None;
+            self.reservation = None;
         }
         let part = match (frame.data_ref(), frame.trailers_ref()) {
             (Some(data), _) => ReplayFrame::Data(data.clone()),

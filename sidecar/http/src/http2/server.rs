@@ -11,6 +11,7 @@ use crate::head::ResponseHead;
 use crate::interim::{InterimReceiver, InterimSender, interim_channel};
 use crate::refusal::WithholdResponse;
 use bytes::Bytes;
+use causeway_runtime::memory::wait_for_room;
 use h2::server::{Builder, SendResponse};
 use http::{Request, Response};
 use http_body_util::BodyExt;
@@ -22,6 +23,8 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
+
+const MEMORY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Response extension: reset the stream with this code instead of responding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,6 +53,11 @@ where
     builder.max_header_list_size(MAX_HEADER_LIST_SIZE).max_concurrent_streams(limits.max_streams);
     let mut stop = pin!(stop);
     let mut ends = false;
+    // h2 reads a client's initial windows at once, whatever the settings say
+    if timeout(MEMORY_TIMEOUT, wait_for_room()).await.is_err() {
+        tracing::warn!("closed a new HTTP/2 connection for lack of memory: raise the memory limit");
+        return Ok(());
+    }
     let handshake = tokio::select! {
         biased;
         handshake = timeout(HEADER_TIMEOUT, builder.handshake(io)) => handshake,
