@@ -25,6 +25,7 @@ mod load;
 mod peers;
 mod plaintext;
 mod platform_callers;
+mod policy_barrier;
 mod refusal;
 mod request;
 mod silence_hold;

@@ -161,13 +161,7 @@ pub(super) async fn serve_request(
     };
     let used = tokio::select! {
         biased;
-        refused = admission.revoked() => {
-            // the caller may ignore the end of the response, and keep sending
-            if let Some(upload) = &request.upload {
-                upload.abort();
-            }
-            return Err(RequestFailure::Revoked(refused));
-        }
+        refused = admission.revoked() => return Err(RequestFailure::Revoked(refused)),
         used = relay_response(request, &mut response, sender, responder, end_wait, access) => used,
     };
     drop(response);
@@ -181,7 +175,11 @@ pub(super) async fn serve_request(
     if let Some(sender) = used
         && !(is_logged_in && upstream.is_shared())
     {
-        upstream.release(sender).await;
+        tokio::select! {
+            biased;
+            _ = admission.revoked(), if request.upload.is_some() => {}
+            () = upstream.release(sender) => {}
+        }
     }
     Ok(())
 }

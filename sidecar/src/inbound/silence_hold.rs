@@ -1,6 +1,7 @@
 //! Holds inbound calls after this sidecar was paused or cut off, until it has the policies and
 //! revocations that it missed. What has waited meanwhile would otherwise be delivered first.
 
+use super::policy_barrier::PolicyBarrier;
 use causeway_transport::{Overlay, PacketSource};
 use parking_lot::Mutex;
 use std::future::poll_fn;
@@ -9,12 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::{Acquire, Release};
 use std::task::{Context, Poll, Waker, ready};
-use std::time::Duration;
 use tokio::sync::Notify;
-use tokio::time::sleep;
-
-/// The time for released calls to check the policies, before their uploads and datagrams continue.
-const DATA_DELAY: Duration = Duration::from_millis(50);
 
 /// How a call arrives, which decides what silence can have delayed it.
 #[derive(Clone, Copy)]
@@ -32,6 +28,7 @@ pub(crate) struct SilenceHold {
     calls: HeldTasks,
     /// Tasks that only move the data of a call, and that the call's task ends if it is denied.
     data: HeldTasks,
+    pub(super) barrier: PolicyBarrier,
     has_held: Notify,
 }
 
@@ -41,40 +38,46 @@ impl SilenceHold {
             overlay,
             calls: HeldTasks::new(),
             data: HeldTasks::new(),
+            barrier: PolicyBarrier::new(),
             has_held: Notify::new(),
         })
     }
 
     /// Calls `refresh` whenever calls are held. It returns whether a gateway has responded.
     pub(crate) async fn run<F: Future<Output = bool>>(&self, refresh: impl Fn() -> F) {
-        self.release(0);
+        self.calls.release(0);
+        self.data.release(0);
         // an outage of only the gateways delays calls once
         let mut gateway_outage = None;
         loop {
-            self.has_held.notified().await;
-            if self.calls.is_empty() && self.data.is_empty() {
-                continue;
-            }
+            self.wait_held([&self.calls, &self.data]).await;
             let gateways = self.overlay.silence_changed_at(PacketSource::Gateways);
             let anyone = self.overlay.silence_changed_at(PacketSource::Anyone);
-            let network_works = anyone == self.overlay.silence_ended_at(PacketSource::Anyone);
+            let network_works = !self.overlay.is_silent(PacketSource::Anyone);
             if gateway_outage != Some(gateways) {
                 let is_current = refresh().await;
                 tracing::debug!(is_current, "serving calls again after a silence");
                 gateway_outage = (network_works && !is_current).then_some(gateways);
-                self.calls.release(gateways.max(anyone));
-                sleep(DATA_DELAY).await;
             }
-            self.release(gateways.max(anyone));
+            self.calls.release(gateways.max(anyone));
+            tokio::select! {
+                () = self.barrier.wait() => self.data.release(gateways.max(anyone)),
+                // a later silence keeps them from the barrier
+                () = self.wait_held([&self.calls]) => {}
+            }
+        }
+    }
+
+    async fn wait_held<const N: usize>(&self, groups: [&HeldTasks; N]) {
+        while groups.iter().all(|tasks| tasks.is_empty()) {
+            self.has_held.notified().await;
         }
     }
 
     /// Lets calls end after [`run`](Self::run) was cancelled.
     pub(crate) async fn stop(&self) {
         self.calls.release(u64::MAX);
-        if !self.data.is_empty() {
-            sleep(DATA_DELAY).await;
-        }
+        self.barrier.wait().await;
         self.data.release(u64::MAX);
     }
 
@@ -109,11 +112,6 @@ impl SilenceHold {
             self.has_held.notify_one();
         }
         polled
-    }
-
-    fn release(&self, checked_until: u64) {
-        self.calls.release(checked_until);
-        self.data.release(checked_until);
     }
 }
 

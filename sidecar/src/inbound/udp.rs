@@ -4,6 +4,7 @@
 use super::InboundProxy;
 use super::authorization::{authorize_opaque, wait_revoked};
 use super::call::InboundCall;
+use super::policy_barrier::BarrierMember;
 use super::refusal::{
     HEADER_TIMEOUT, StreamRefusal, record_unsent_reply, refuse_stream, send_reply, violation,
 };
@@ -24,6 +25,7 @@ use socket2::SockRef;
 use std::convert::Infallible;
 use std::future::pending;
 use std::io::{self, ErrorKind};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Instant;
 use tokio::io::Interest;
@@ -53,12 +55,23 @@ pub(super) async fn serve_flow(
         Err(refused) => return refuse_stream(&mut stream, refused, access).await,
     };
     access.mark_connected();
+    let mut member = None;
     if send_reply(&mut stream, StreamAnswer::Accepted).await {
-        relay_flow(inbound, peer, &mut stream, header, &flow, access).await;
+        relay_flow(
+            inbound,
+            peer,
+            &mut stream,
+            header,
+            &flow,
+            member.insert(inbound.silence_hold.barrier.join()),
+            access,
+        )
+        .await;
     } else {
         record_unsent_reply(peer, access);
     }
     drop(flow.slot);
+    drop(member);
     access.record_flow_counts(&flow.sink.counts);
     drop(flow.permits);
 }
@@ -111,6 +124,7 @@ async fn relay_flow(
     stream: &mut RelayStream,
     header: &StreamHeader,
     AdmittedFlow { socket, sink, uplink, .. }: &AdmittedFlow,
+    member: &mut BarrierMember,
     access: &mut AccessLogEntry,
 ) {
     let limits = &inbound.flows;
@@ -125,9 +139,10 @@ async fn relay_flow(
     // anything the application sends counts as a reply
     let has_replied = || sink.counts.datagrams()[0] > 0;
     let call = InboundCall::on_stream(inbound, peer, header);
+    let revoked = pin!(wait_revoked(&call));
     let (code, detail) = tokio::select! {
         biased;
-        refused = wait_revoked(&call) => (refused.code, refused.detail),
+        refused = member.watch(revoked) => (refused.code, refused.detail),
         end = relay_capsules(
             stream, CapsuleWriter::default(), &context
         ) => return record_flow_end(end, access, peer),

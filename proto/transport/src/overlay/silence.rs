@@ -55,6 +55,11 @@ impl Overlay {
         self.detector(source).changed_at(self.inner.clock())
     }
 
+    /// Whether `source` is silent now.
+    pub fn is_silent(&self, source: PacketSource) -> bool {
+        self.detector(source).silent_since(self.inner.clock()).is_some()
+    }
+
     #[inline]
     fn detector(&self, source: PacketSource) -> &SilenceDetector {
         match source {

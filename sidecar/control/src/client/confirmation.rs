@@ -5,31 +5,26 @@
 
 use super::ControlClient;
 use super::svid_status::RevokedSvid;
-use causeway_transport::Overlay;
+use causeway_transport::{Overlay, PacketSource};
 use std::time::{Duration, Instant};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
-/// How long gateways may take to respond to probes.
-const PROBE_TIMEOUT: Duration = Duration::from_millis(300);
-const PROBE_INTERVAL: Duration = Duration::from_millis(20);
-/// How much longer one that does may take, which can include a new session.
-const SESSION_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeouts count these steps, so that they last longer while this process is short of CPU.
+const STEP: Duration = Duration::from_millis(20);
+/// How long gateways may stay silent.
+const SILENT_STEPS: u32 = 15;
+/// How long a confirmation may take, which can include a new session.
+const MAX_STEPS: u32 = 115;
 
 impl ControlClient {
     /// Waits until the configuration has all changes made before now, or the SVID turns out to be
     /// revoked. Returns `false` if no gateway tells in time.
     pub async fn confirm_configuration(&self) -> bool {
-        let began = Instant::now();
         let requested = &self.shared.sessions.confirmation_requested;
         let mut pending = requested.subscribe();
-        requested.send_replace(Some(began));
+        requested.send_replace(Some(Instant::now()));
         let mut revocation = self.shared.identity.status.revocation();
         let key = *self.shared.identity.svid.current().key_hash();
-        let deadline = async {
-            if timeout(PROBE_TIMEOUT, wait_for_gateway(&self.shared.overlay, began)).await.is_ok() {
-                sleep(SESSION_TIMEOUT).await;
-            }
-        };
         // neither wait can fail: the shared state owns the senders
         let is_confirmed = tokio::select! {
             biased;
@@ -37,7 +32,7 @@ impl ControlClient {
             _ = revocation.wait_for(|svid| svid.as_ref().is_some_and(|svid| svid.key == key)) => {
                 true
             }
-            () = deadline => false,
+            () = probe_until_timeout(&self.shared.overlay) => false,
         };
         requested.send_replace(None);
         is_confirmed
@@ -50,9 +45,15 @@ impl ControlClient {
     }
 }
 
-async fn wait_for_gateway(overlay: &Overlay, since: Instant) {
-    while !overlay.gateways().iter().any(|path| path.alive && path.last_answer >= Some(since)) {
-        overlay.probe_gateways();
-        sleep(PROBE_INTERVAL).await;
+async fn probe_until_timeout(overlay: &Overlay) {
+    for step in 0..MAX_STEPS {
+        let is_silent = overlay.is_silent(PacketSource::Gateways);
+        if is_silent && step >= SILENT_STEPS {
+            return;
+        }
+        if is_silent || !overlay.has_live_gateway() {
+            overlay.probe_gateways();
+        }
+        sleep(STEP).await;
     }
 }

@@ -23,8 +23,9 @@ use causeway_policy::route::set_time_left;
 use causeway_policy::{InboundPolicy, PendingHeaders};
 use causeway_wire::CloseCode;
 use http::HeaderMap;
+use std::pin::pin;
 use std::sync::Arc;
-use tokio::task::JoinHandle;
+use tokio::task::{AbortHandle, JoinHandle};
 use tokio::time::Instant;
 
 /// Waits for an upload that outlasts its response, and ends it if a policy denies the request.
@@ -33,14 +34,28 @@ pub(in crate::inbound) async fn supervise_upload(
     request: &mut InboundRequest,
 ) {
     let Some(mut upload) = request.upload.take() else { return };
-    let revoked = wait_policy_refusal(call, |policy| {
-        CallPolicies::of(call).evaluate(policy, PortAccess::Request(request)).err()
-    });
+    let handle = upload.abort_handle();
     tokio::select! {
         biased;
         _ = &mut upload => {}
-        _ = revoked => upload.abort(),
+        _ = Box::pin(abort_if_denied(call, request, handle)) => {}
     }
+}
+
+/// Resolves when a policy denies `request`, after ending its `upload`. The caller may ignore the
+/// end of the response, and keep sending.
+async fn abort_if_denied(
+    call: &InboundCall<'_>,
+    request: &InboundRequest,
+    upload: AbortHandle,
+) -> StreamRefusal {
+    let mut member = call.inbound.silence_hold.barrier.join();
+    let revoked = pin!(wait_policy_refusal(call, |policy| {
+        CallPolicies::of(call).evaluate(policy, PortAccess::Request(request)).err()
+    }));
+    let refused = member.watch(revoked).await;
+    upload.abort();
+    refused
 }
 
 /// The decision on one request. It holds the request, so that nothing else can change it.
@@ -119,14 +134,18 @@ impl<'a> Admission<'a> {
         Ok(())
     }
 
-    /// Resolves when a later policy denies the request.
-    pub(super) fn revoked(&self) -> impl Future<Output = StreamRefusal> {
+    /// Resolves when a later policy denies the request. Then ends its upload too.
+    pub(super) async fn revoked(&self) -> StreamRefusal {
+        if let Some(upload) = &self.request.upload {
+            return Box::pin(abort_if_denied(self.call, self.request, upload.abort_handle())).await;
+        }
         wait_policy_refusal(self.call, |policy| {
             if Arc::ptr_eq(policy, &self.policy) {
                 return None;
             }
             CallPolicies::of(self.call).evaluate(policy, PortAccess::Request(self.request)).err()
         })
+        .await
     }
 
     fn needs_preparation(&self) -> bool {
