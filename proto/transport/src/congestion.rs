@@ -172,7 +172,11 @@ impl CongestionController {
             return self.in_flight + 3 * self.model.mtu();
         }
         if window < MIN_WINDOW {
-            let rtt = self.model.smoothed_rtt;
+            let rtt = if self.model.has_stalled() {
+                self.shared.min_rtt()
+            } else {
+                self.model.smoothed_rtt
+            };
             return window + self.outage.bytes_if_congested(Instant::now(), self.model.mtu(), rtt);
         }
         window + self.outage.bytes(Instant::now(), self.model.mtu())
@@ -274,6 +278,9 @@ impl Controller for CongestionController {
         self.acked += bytes;
         self.outage.on_ack(now, bytes);
         self.model.on_ack(now, sent, bytes, app_limited);
+        if self.model.has_stalled() {
+            self.outage.on_stall();
+        }
     }
 
     fn on_end_acks(&mut self, now: Instant, in_flight: u64, _: bool, _: Option<u64>) {

@@ -23,6 +23,7 @@ const MIN_CONGESTED_PACKETS: u64 = 2;
 /// The same after a stall. quinn needs dozens of ACKs to correct its smoothed RTT, and until then
 /// finds a loss only by the packets that follow it.
 const PACKETS_AFTER_STALL: u64 = 64;
+const CONGESTED_PACKETS_AFTER_STALL: u64 = 12;
 /// An RTT that jumps above this, or drops from there, has included a paused or throttled process.
 const STALL_RTT: Duration = Duration::from_millis(400);
 /// With large packets, the window is at most this size or this rate. They are sent so fast that a
@@ -152,7 +153,13 @@ impl CongestionModel {
         // on a short path, the hosts' scheduling matters more than the bandwidth-delay product
         let least = if self.min_rtt < HOST_DELAY { INITIAL_WINDOW } else { MIN_WINDOW };
         let most = self.background.as_ref().map_or(u64::MAX, |background| background.bytes);
-        let packets = if self.has_stalled() { PACKETS_AFTER_STALL } else { MIN_CONGESTED_PACKETS };
+        let packets = if !self.has_stalled() {
+            MIN_CONGESTED_PACKETS
+        } else if self.loss.is_elevated() {
+            CONGESTED_PACKETS_AFTER_STALL
+        } else {
+            PACKETS_AFTER_STALL
+        };
         let window = self.target.max(least).min(self.ceiling).min(most).max(packets * self.mtu);
         if self.mtu <= MAX_DATAGRAM.into() {
             return window;

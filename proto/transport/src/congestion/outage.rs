@@ -80,6 +80,11 @@ impl OutageAllowance {
         }
     }
 
+    /// Delays the next pause, because a stall has made quinn's probes seconds late.
+    pub(super) fn on_stall(&mut self) {
+        self.pauses_at = self.last_ack + MAX_TIMED_SILENCE;
+    }
+
     /// Records that a packet of `bytes` was acknowledged.
     pub(super) fn on_ack(&mut self, now: Instant, bytes: u64) {
         let suspects_mtu = self.suspects_mtu && bytes <= MIN_DATAGRAM.into();

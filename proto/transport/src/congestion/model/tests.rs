@@ -147,3 +147,19 @@ fn a_stall_does_not_delay_the_next_paced_packet() {
     model.on_ack(start + Duration::from_secs(30), start, 1200, false);
     assert!(model.pacing_delay(1200) < Duration::from_millis(50));
 }
+
+#[test]
+fn loss_still_reduces_the_window_after_a_stall() {
+    let mut now = Instant::now();
+    let mut model = CongestionModel::new(now, 1200);
+    model.smoothed_rtt = Duration::from_secs(2);
+    for _ in 0..20 {
+        let sent = now;
+        now += RTT;
+        model.on_ack(now, sent, 1200, false);
+        model.on_end_acks(now, model.window());
+        model.on_loss(now, sent, model.window());
+    }
+    assert!(model.has_stalled() && model.needs_pacing());
+    assert_eq!(model.window(), 12 * 1200);
+}
