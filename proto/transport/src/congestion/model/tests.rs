@@ -136,7 +136,7 @@ fn a_collapsed_window_reopens_while_a_past_stall_inflates_the_rtt() {
         link.now += 100 * MS;
         link.model.smoothed_rtt = smoothed * MS;
         link.model.on_ack(link.now, link.now - latest * MS, 100, false);
-        assert_eq!(link.model.window() > super::MIN_WINDOW, is_open, "{smoothed}, {latest}");
+        assert_eq!(link.model.window() > 10 * link.model.mtu(), is_open, "{smoothed}, {latest}");
     }
 }
 
