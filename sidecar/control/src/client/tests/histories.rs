@@ -47,6 +47,8 @@ struct Seen {
     revision: u64,
     /// The revision with which the sidecar's value last changed. A crash may forget later ones.
     durable: u64,
+    /// The revision that the sidecar has if no crash has forgotten any.
+    highest: u64,
     is_from_earlier_process: bool,
 }
 
@@ -298,10 +300,12 @@ impl History {
             let is_lower = revision < old.revision && has_changed;
             self.reach(Reached::LowerRevisionOfNewIncarnation(kind), is_lower);
         }
-        let first = Seen { revision, durable: 0, is_from_earlier_process: false };
+        let first =
+            Seen { revision, durable: 0, highest: revision, is_from_earlier_process: false };
         let seen = self.seen.entry(kind).or_insert(first);
         if revision >= seen.revision {
-            *seen = Seen { durable: if has_changed { revision } else { seen.durable }, ..first };
+            let durable = if has_changed { revision } else { seen.durable };
+            *seen = Seen { durable, highest: revision.max(seen.highest), ..first };
         }
     }
 
@@ -374,7 +378,7 @@ impl History {
     fn wait(&mut self) {
         let sessions = self.sessions.iter().filter(|session| session.registry == self.followed);
         let is_held = |kind: &Kind, seen: &Seen| {
-            sessions.clone().any(|session| session.sent[kind].0 >= seen.revision)
+            sessions.clone().any(|session| session.sent[kind].0 >= seen.highest)
         };
         if sessions.clone().count() > 0 {
             self.seen.retain(|kind, seen| !kind.is_platform() || is_held(kind, seen));
