@@ -72,10 +72,10 @@ impl AppSender {
         }
     }
 
-    /// The task that still sends the request's body, if dropping this does not end it.
-    pub fn take_upload(&self) -> Option<tokio::task::JoinHandle<()>> {
+    /// The task that still sends the request's body.
+    pub fn take_upload(&mut self) -> Option<tokio::task::JoinHandle<()>> {
         match self {
-            Self::Http1(_) => None,
+            Self::Http1(connection) => connection.upload.take(),
             Self::Http2(permit) => permit.take_upload(),
         }
     }

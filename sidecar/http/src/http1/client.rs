@@ -45,6 +45,8 @@ pub struct Http1Connection {
     /// Signaled when the response completes before the request. Dropped unsignaled if the response
     /// is abandoned.
     response_done: Option<oneshot::Sender<()>>,
+    /// The task that sends the rest of the body after the response has begun.
+    pub(crate) upload: Option<tokio::task::JoinHandle<()>>,
     /// Another request may follow.
     keep_alive: bool,
     /// The number of responses so far.
@@ -92,6 +94,7 @@ impl Http1Connection {
             returned_reader: None,
             request: Arc::default(),
             response_done: None,
+            upload: None,
             keep_alive: true,
             responses: 0,
             first_idle_at: None,
@@ -242,7 +245,7 @@ impl Http1Connection {
         let guard = Arc::clone(&self.guard);
         let (response_done, over) = oneshot::channel();
         self.response_done = Some(response_done);
-        tokio::spawn(async move {
+        let upload = tokio::spawn(async move {
             let over = async {
                 if over.await.is_ok() {
                     sleep(LINGER).await;
@@ -257,6 +260,7 @@ impl Http1Connection {
             }
             drop(guard);
         });
+        self.upload = Some(upload);
     }
 
     fn begin<B: Body<Data = Bytes> + Unpin>(&self, request: Request<B>) -> Http1Writer<B> {
