@@ -145,8 +145,10 @@ async fn an_unreachable_service_causes_a_reset_with_a_reason() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_refused_connection_is_retried_elsewhere_without_data_loss() {
-    let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-    let pair = pair(closed).await;
+    // bound without listening, so that no other test gets the port
+    let closed = tokio::net::TcpSocket::new_v4().unwrap();
+    closed.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let pair = pair(closed.local_addr().unwrap()).await;
     is_refused(pair.listen).await;
     // The endpoint was tried more than once, in case the application was restarting.
     until("the server tells why", || {
