@@ -55,7 +55,10 @@ where
     let mut ends = false;
     // h2 reads a client's initial windows at once, whatever the settings say
     if timeout(MEMORY_TIMEOUT, wait_for_room()).await.is_err() {
-        tracing::warn!("closed a new HTTP/2 connection for lack of memory: raise the memory limit");
+        tracing::warn!(
+            "closed a new HTTP/2 connection, because this process has been near its cgroup's \
+             memory limit for a minute: raise that limit"
+        );
         return Ok(());
     }
     let handshake = tokio::select! {
