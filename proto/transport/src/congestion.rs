@@ -280,6 +280,8 @@ impl Controller for CongestionController {
         self.model.on_ack(now, sent, bytes, app_limited);
         if self.model.has_stalled() {
             self.outage.on_stall();
+        } else if self.model.needs_pacing() {
+            self.outage.on_congestion();
         }
     }
 

@@ -222,6 +222,12 @@ impl CongestionModel {
         {
             self.stall_ended = None;
         }
+        // a long queue or a throttled process has gone, so the loss that it caused is outdated
+        if (STALL_RTT / 2..Duration::MAX).contains(&self.smoothed_rtt)
+            && self.smoothed_rtt / 2 > rtt
+        {
+            self.ceiling = self.ceiling.max(CONGESTED_PACKETS_AFTER_STALL * self.mtu);
+        }
         self.newest_acked = self.newest_acked.max(sent);
         self.round.delivered += bytes;
         self.loss.on_delivered(bytes);

@@ -85,6 +85,13 @@ impl OutageAllowance {
         self.pauses_at = self.last_ack + MAX_TIMED_SILENCE;
     }
 
+    /// Delays it too, because it would begin before the first extra packet is due.
+    pub(super) fn on_congestion(&mut self) {
+        if !self.suspects_mtu {
+            self.on_stall();
+        }
+    }
+
     /// Records that a packet of `bytes` was acknowledged.
     pub(super) fn on_ack(&mut self, now: Instant, bytes: u64) {
         let suspects_mtu = self.suspects_mtu && bytes <= MIN_DATAGRAM.into();
@@ -119,6 +126,15 @@ mod tests {
             before = allowance.bytes(now, MTU);
         }
         assert_eq!(probes, [300, 1500, 6300]);
+    }
+
+    #[test]
+    fn a_small_window_gets_extra_packets_although_the_rtt_is_long() {
+        let start = Instant::now();
+        let mut allowance = OutageAllowance::new(start);
+        allowance.on_congestion();
+        let bytes = |millis| allowance.bytes_if_congested(start + MS * millis, MTU, 450 * MS);
+        assert_eq!([500, 600, 1000].map(bytes), [0, MTU, 4 * MTU]);
     }
 
     #[test]
