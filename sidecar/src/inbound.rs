@@ -59,6 +59,7 @@ use authorization::{CallPolicies, authorize_opaque, wait_revoked};
 use call::{InboundCall, port_of};
 use causeway_model::{Defaults, Protocol, ReasonCode, ServiceName};
 use causeway_policy::InboundPolicy;
+use causeway_runtime::memory::wait_for_room;
 use causeway_runtime::workers::spawn_in_place;
 use causeway_runtime::{Drain, InSpan, Tasks, Workers};
 use causeway_transport::{
@@ -69,9 +70,7 @@ use causeway_wire::data::{
 };
 use causeway_wire::{CloseCode, Message};
 use dry_run::record_dry_run_on_data;
-use refusal::{
-    HEADER_TIMEOUT, StreamRefusal, record_unsent_reply, refuse_stream, refuse_without_header,
-};
+use refusal::{StreamRefusal, record_unsent_reply, refuse_stream, refuse_without_header};
 use silence_hold::CallPath;
 use std::pin::pin;
 use std::sync::Arc;
@@ -182,6 +181,7 @@ impl InboundProxy {
                 Err(error) => return error,
             };
             let lease = peer.lease();
+            wait_for_room().await;
             // each allowed stream costs memory even if never opened, so raise the limit only with
             // use
             if peer.streams() > allowed / 2 && allowed < self.limits.max_streams_per_peer {
@@ -200,8 +200,9 @@ pub(crate) async fn serve_stream(
     peer: &StreamPeer,
     (mut send, mut recv): StreamHalves,
 ) {
-    let first =
-        timeout(HEADER_TIMEOUT, read_first_message(inbound, peer, &mut send, &mut recv)).await;
+    // an outage can begin within a header
+    let limit = inbound.transport.idle_timeout;
+    let first = timeout(limit, read_first_message(inbound, peer, &mut send, &mut recv)).await;
     match &first {
         Ok(Ok(DataMessage::HalfClosed(half))) => return peer.half_closed().insert(half.stream),
         Ok(Ok(DataMessage::Unpin(pin))) => {

@@ -15,6 +15,7 @@
 //! assembles all of them. If a service is unreachable, the application gets a TCP reset and the
 //! access log records why.
 
+mod abandonment;
 mod admission;
 mod assigned_ingress;
 mod assigned_listeners;
@@ -66,8 +67,10 @@ use crate::relay::{RelayContext, RelayPrelude, read_tcp_up_to, relay, reset_tcp}
 use crate::routing::{BackendConnectionPermit, OutboundRoute, OutboundRouting};
 use crate::tcp_options::set_tcp_options;
 use crate::wake_filter::poll_when_woken;
+use abandonment::PendingAttempt;
 use bytes::Bytes;
 use causeway_model::{Protocol, SpiffeId};
+use causeway_runtime::memory::wait_for_room;
 use causeway_runtime::workers::allow_moves;
 use causeway_runtime::{InSpan, WorkerPlacement};
 use causeway_transport::{DataSendStream, read_frame};
@@ -309,7 +312,10 @@ pub(crate) async fn accept_loop(
         let accepted = tokio::select! {
             biased;
             () = &mut draining => return Ok(()),
-            accepted = listener.accept() => accepted,
+            accepted = async {
+                wait_for_room().await;
+                listener.accept().await
+            } => accepted,
         };
         turn += 1;
         let worker = workers.place(turn);
@@ -484,7 +490,7 @@ impl StreamOpener for TcpOpener<'_> {
         lease: StreamLease,
         header: &StreamHeader,
         meter: &ByteMeter,
-        may_abandon: bool,
+        attempt: &PendingAttempt<'_>,
     ) -> Result<OpenedStream, OpenAttemptError> {
         let mut stream = RelayStream::new(halves);
         let peer = lease.peer();
@@ -497,7 +503,7 @@ impl StreamOpener for TcpOpener<'_> {
             let (send, recv) = stream.halves();
             let reply = pin!(read_frame(recv, MAX_STREAM_HEADER));
             let reply = pin!(poll_when_woken(reply));
-            send_until_reply(self, send, &mut rest, reply, meter, may_abandon.then_some(peer)).await
+            send_until_reply(self, send, &mut rest, reply, meter, attempt).await
         };
         if self.is_http() {
             // the server sees an empty connection

@@ -1,25 +1,35 @@
 //! Reads the memory limit of this process from its control groups, version 1 or 2.
 
 use std::fs::read_to_string;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
 /// Version 1 writes a number above this for no limit.
 const UNLIMITED: u64 = 1 << 60;
 
-/// The lowest limit of this process's group and its ancestors at the first call, in bytes.
+/// The lowest limit of this process's group and its ancestors, and the file that has it.
+static LIMIT: LazyLock<Option<(u64, PathBuf)>> = LazyLock::new(|| {
+    let groups = read_to_string("/proc/self/cgroup")
+        .inspect_err(|error| tracing::debug!(%error, "assuming no memory limit"))
+        .ok()?;
+    lowest_limit(Path::new("/sys/fs/cgroup"), &groups)
+});
+
+/// The memory limit at the first call, in bytes.
 pub fn limit() -> Option<u64> {
-    static LIMIT: LazyLock<Option<u64>> = LazyLock::new(|| {
-        let groups = read_to_string("/proc/self/cgroup")
-            .inspect_err(|error| tracing::debug!(%error, "assuming no memory limit"))
-            .ok()?;
-        lowest_limit(Path::new("/sys/fs/cgroup"), &groups)
-    });
-    *LIMIT
+    LIMIT.as_ref().map(|(bytes, _)| *bytes)
+}
+
+/// The private memory of all processes that share the limit.
+pub(super) fn private_bytes() -> Option<u64> {
+    let (_, file) = LIMIT.as_ref()?;
+    let statistics = read_to_string(file.with_file_name("memory.stat")).ok()?;
+    let mut fields = statistics.lines().filter_map(|line| line.split_once(' '));
+    fields.find(|(name, _)| ["anon", "total_rss"].contains(name))?.1.parse().ok()
 }
 
 /// A container may see its own group at the `mount` point, so missing directories are skipped.
-fn lowest_limit(mount: &Path, groups: &str) -> Option<u64> {
+fn lowest_limit(mount: &Path, groups: &str) -> Option<(u64, PathBuf)> {
     let mut files = Vec::new();
     for (controllers, group) in groups.lines().filter_map(parse_line) {
         let names = match controllers {
@@ -32,8 +42,10 @@ fn lowest_limit(mount: &Path, groups: &str) -> Option<u64> {
             files.extend(names.iter().map(|name| directory.join(name)));
         }
     }
-    let limits = files.iter().filter_map(|file| read_to_string(file).ok()?.trim().parse().ok());
-    limits.filter(|limit| *limit < UNLIMITED).min()
+    let limits = files
+        .into_iter()
+        .filter_map(|file| Some((read_to_string(&file).ok()?.trim().parse().ok()?, file)));
+    limits.filter(|(limit, _)| *limit < UNLIMITED).min()
 }
 
 /// The controllers and the relative path in `ID:CONTROLLERS:/PATH`.
@@ -65,7 +77,11 @@ mod tests {
             ("4:memory:/unit/hidden\n0::/\n", Some(100)),
             ("4:memory:/\n3:cpu:/unit\n0::/\n", None),
         ] {
-            assert_eq!(lowest_limit(mount.path(), groups), expected, "{groups}");
+            assert_eq!(
+                lowest_limit(mount.path(), groups).map(|(bytes, _)| bytes),
+                expected,
+                "{groups}"
+            );
         }
     }
 }

@@ -5,6 +5,7 @@ use crate::head::EncodedLoad;
 use crate::headers::content_length;
 use crate::stream_error::{HttpFrameError, MessageReadError, MessageWriteError};
 use bytes::Bytes;
+use causeway_runtime::memory;
 use causeway_runtime::workers::spawn_in_place;
 use causeway_transport::{DataRecvStream, DataSendStream, VarInt, WriteError};
 use causeway_wire::CloseCode;
@@ -23,6 +24,8 @@ use tokio::sync::{mpsc, oneshot};
 
 /// Maximum bytes per read. Data for a slow reader stays in the stream's flow control window.
 const MAX_READ: usize = 64 << 10;
+/// The same while memory is short. Up to four reads wait for a slow reader.
+const SMALL_READ: usize = 4 << 10;
 /// Bodies longer than this move to a reader task.
 const MAX_INLINE_BYTES: u64 = 64 << 10;
 
@@ -160,7 +163,8 @@ impl ChunkSource for DataRecvStream {
         cx: &mut Context<'_>,
     ) -> Poll<Result<Option<Bytes>, MessageReadError>> {
         BUFFER.with_borrow_mut(|buffer| {
-            let count = ready!(self.poll_read(cx, buffer))?;
+            let size = if memory::is_short() { SMALL_READ } else { MAX_READ };
+            let count = ready!(self.poll_read(cx, &mut buffer[..size]))?;
             Poll::Ready(Ok((count > 0).then(|| Bytes::copy_from_slice(&buffer[..count]))))
         })
     }

@@ -10,11 +10,7 @@ use causeway_policy::{AccessOutcome, RefuseReason};
 use causeway_transport::FrameError;
 use causeway_wire::data::{DataMessage, StreamAnswer, StreamHeader};
 use causeway_wire::{CloseCode, Message};
-use std::time::Duration;
 use tokio::time::error::Elapsed;
-
-/// How long a peer may take to send the header of a new stream.
-pub(crate) const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A refused stream: the code for the peer and the details for the operator.
 pub(crate) struct StreamRefusal {
@@ -128,7 +124,7 @@ pub(super) fn refuse_without_header(
         }
         Err(_) => access.record_failure(
             ReasonCode::HeaderTimeout,
-            &format!("no stream header within {HEADER_TIMEOUT:?}"),
+            &"no stream header within transport.idle-timeout",
         ),
     }
     stream.abort(CloseCode::ProtocolViolation);

@@ -6,7 +6,7 @@ use super::InboundProxy;
 use super::authorization::{CallPolicies, PortAccess};
 use super::call::InboundCall;
 use super::http::{HalfCloseForwarder, serve_request, supervise_upload};
-use super::refusal::{HEADER_TIMEOUT, StreamRefusal, record_unsent_reply, violation};
+use super::refusal::{StreamRefusal, record_unsent_reply, violation};
 use super::request::InboundRequest;
 use crate::access_log::{AccessLogEntry, HttpLogFields};
 use crate::local_response::ErrorFormat;
@@ -100,9 +100,9 @@ async fn read_request(
 ) -> Result<(InboundRequest, Option<Instant>), StreamRefusal> {
     CallPolicies::of(call).check_connection()?;
     CallPolicies::of(call).admit(&call.inbound.current_policy(), PortAccess::Opening)?;
-    let head = timeout(HEADER_TIMEOUT, reader.head::<RequestHead>()).await;
-    let head =
-        head.map_err(|_| violation(&format!("no request head within {HEADER_TIMEOUT:?}")))?;
+    let limit = call.inbound.transport.idle_timeout;
+    let head = timeout(limit, reader.head::<RequestHead>()).await;
+    let head = head.map_err(|_| violation(&format!("no request head within {limit:?}")))?;
     let head = head.map_err(|error| violation(&error))?;
     access.record_request(HttpLogFields::from_head(&head), &head.headers);
     let mut request = InboundRequest::new(head)?;

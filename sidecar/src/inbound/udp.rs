@@ -5,9 +5,7 @@ use super::InboundProxy;
 use super::authorization::{authorize_opaque, wait_revoked};
 use super::call::InboundCall;
 use super::policy_barrier::BarrierMember;
-use super::refusal::{
-    HEADER_TIMEOUT, StreamRefusal, record_unsent_reply, refuse_stream, send_reply, violation,
-};
+use super::refusal::{StreamRefusal, record_unsent_reply, refuse_stream, send_reply, violation};
 use crate::access_log::AccessLogEntry;
 use crate::metrics::{FlowCounters, TrafficDirection};
 use crate::peer::StreamPeer;
@@ -84,13 +82,14 @@ async fn admit(
     access: &mut AccessLogEntry,
 ) -> Result<AdmittedFlow, StreamRefusal> {
     let sidecar = peer.sidecar().ok_or_else(|| violation(&"an ingress has no UDP flows"))?;
-    let id = match timeout(HEADER_TIMEOUT, read_frame(stream.halves().1, MAX_STREAM_HEADER)).await {
+    let limit = inbound.transport.idle_timeout;
+    let id = match timeout(limit, read_frame(stream.halves().1, MAX_STREAM_HEADER)).await {
         Ok(Ok(DataMessage::Flow(FlowStart { id }))) => id,
         Ok(Ok(_)) => {
             return Err(violation(&"the flow header is not followed by a flow id"));
         }
         Ok(Err(error)) => return Err(violation(&error)),
-        Err(_) => return Err(violation(&format!("no flow id within {HEADER_TIMEOUT:?}"))),
+        Err(_) => return Err(violation(&format!("no flow id within {limit:?}"))),
     };
     // after the last wait, because datagrams are delivered as soon as the flow has its slot
     if let Some(denial) = authorize_opaque(&InboundCall::on_stream(inbound, peer, header))? {

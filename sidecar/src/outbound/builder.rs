@@ -55,6 +55,12 @@ impl OutboundBuilder {
             subset_size: limits.endpoints_per_service as usize,
         };
         let failover = ClusterFailover::new(pool.clone(), selector.clone());
+        let silent = SilentEndpoints::new(
+            pool.clone(),
+            selector.clone(),
+            self.defaults,
+            limits.max_connections,
+        );
         let metrics = admission.metrics.clone();
         let timeout = limits.connect_timeout.get();
         let picker =
@@ -69,7 +75,7 @@ impl OutboundBuilder {
         let streams = Arc::new(StreamConnector::new(
             picker,
             failover,
-            SilentEndpoints::new(pool.clone(), self.defaults, limits.max_connections),
+            silent,
             pool.clone(),
             membership.svid.clone(),
             admission.metrics.compression.clone(),

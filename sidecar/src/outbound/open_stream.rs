@@ -1,6 +1,7 @@
 //! Connects to the picked endpoint and opens a stream on it: sends the header and early data, and
 //! awaits the peer's reply.
 
+use super::abandonment::PendingAttempt;
 use super::attempts::{AttemptRound, EndpointAttempt, FailedAttempts, ROUND_BACKOFF};
 use super::candidates::CandidateSelector;
 use super::dial::EarlyUse;
@@ -28,7 +29,6 @@ use causeway_wire::data::{
     CompressionStart, DataMessage, REQUEST_ACCEPT_DELAY, StreamAnswer, StreamHeader,
 };
 use causeway_wire::view::ServiceView;
-use std::future::pending;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use tokio::time::{Instant, sleep_until};
@@ -378,11 +378,14 @@ async fn send_header<O: StreamOpener>(
         trace: Some(access.trace.for_stream_header()),
         deadline_ms: millis_until(until),
     };
-    let opened = opener.open(halves, lease, &header, &access.meter, attempt.may_abandon);
+    let silent = (!O::UDP).then_some(&connector.silent);
+    let changes_state = access.http.is_some() && !matches!(opener.early_use(), EarlyUse::Safe);
+    let pending = PendingAttempt { peer, attempt, route, silent, changes_state };
+    let opened = opener.open(halves, lease, &header, &access.meter, &pending);
     let overdue = async {
         match O::UDP {
             true => sleep_until(attempt.deadline).await,
-            false => connector.silent.wait_overdue(peer, attempt, began, route).await,
+            false => connector.silent.wait_overdue(peer, attempt, began).await,
         }
     };
     tokio::select! {
@@ -439,26 +442,26 @@ fn millis_until(deadline: Instant) -> u32 {
 type StreamReply = Result<DataMessage, FrameError>;
 
 /// Sends `rest` and further early data until the `reply` arrives. Unsent data stays in `rest`.
-/// Fails if `abandon` becomes suspect while the data is still repeatable.
+/// Fails if the `attempt` is abandoned while the data is still repeatable.
 pub(super) async fn send_until_reply<D: OptimisticData>(
     data: &mut D,
     writer: &mut D::Writer,
     rest: &mut Vec<Bytes>,
     mut reply: Pin<&mut impl Future<Output = StreamReply>>,
     meter: &ByteMeter,
-    abandon: Option<&StreamPeer>,
+    attempt: &PendingAttempt<'_>,
 ) -> Result<StreamReply, OpenAttemptError> {
     // a peer that stopped reading still sends a reply with the reason
     let mut peer_reading = true;
     loop {
         let wanted = peer_reading && rest.is_empty();
-        let abandon = if data.is_repeatable() { abandon } else { None };
+        let is_repeatable = data.is_repeatable();
         tokio::select! {
             biased;
             reading = D::write(writer, rest), if peer_reading && !wanted => peer_reading = reading,
             reply = &mut reply => return Ok(reply),
             // before the read, because more data can make the attempt unrepeatable
-            error = wait_suspect(abandon) => return Err(error),
+            error = attempt.wait_abandoned(), if is_repeatable => return Err(error),
             chunks = data.read(meter, wanted) => rest.extend(chunks?),
         }
         if rest.is_empty() {
@@ -479,13 +482,6 @@ pub(super) fn first_frames(
             retryable: true,
         })?;
     Ok(std::iter::once(header).chain(sent.iter().cloned()).collect())
-}
-
-/// Waits until `peer` becomes suspect; forever if it is `None`.
-pub(crate) async fn wait_suspect(peer: Option<&StreamPeer>) -> OpenAttemptError {
-    let Some(peer) = peer.and_then(StreamPeer::sidecar) else { return pending().await };
-    peer.wait_suspect().await;
-    unresponsive(peer)
 }
 
 /// Converts the peer's reply to the attempt's result. `retryable` is whether the data sent so far

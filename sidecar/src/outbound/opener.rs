@@ -3,6 +3,7 @@
 //! The application's first bytes follow the header immediately. At most [`MAX_REPLAY_BYTES`] are
 //! read before the reply, and kept for replay to another endpoint if this one refuses.
 
+use super::abandonment::PendingAttempt;
 use super::dial::EarlyUse;
 use super::error::OpenAttemptError;
 use crate::access_log::ByteMeter;
@@ -52,15 +53,14 @@ pub(crate) trait StreamOpener: Send {
         if Self::UDP { EarlyUse::Never } else { EarlyUse::Unsafe }
     }
 
-    /// Sends `header` on a new stream and awaits the reply. If `may_abandon`, fails when the
-    /// connection becomes suspect.
+    /// Sends `header` on a new stream and awaits the reply, unless the `attempt` is abandoned.
     fn open(
         &mut self,
         halves: StreamHalves,
         lease: StreamLease,
         header: &StreamHeader,
         meter: &ByteMeter,
-        may_abandon: bool,
+        attempt: &PendingAttempt<'_>,
     ) -> impl Future<Output = Result<Self::Opened, OpenAttemptError>> + Send;
 }
 

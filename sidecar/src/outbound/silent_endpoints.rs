@@ -5,26 +5,30 @@
 
 use super::attempts::{EndpointAttempt, is_unreachable};
 use super::candidates::CandidateSelector;
+use super::dial::{DialPlan, EarlyUse};
 use super::error::OutboundError;
-use super::lost_endpoint::wait_lost;
 use super::pool::PeerPool;
-use crate::peer::{PeerConnection, StreamPeer};
+use crate::peer::{PeerConnection, PeerTarget, StreamPeer};
 use crate::routing::OutboundRoute;
+use causeway_balance::TrafficClass;
 use causeway_model::{Defaults, PortKey};
 use causeway_wire::view::{MAX_SILENT_WAIT, ServiceView};
 use futures_util::future::join_all;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
-use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 /// No connection becomes suspect within this time of a stream's header.
 const CHECK_DELAY: Duration = Duration::from_millis(500);
 const ROUND_PAUSE: Duration = Duration::from_millis(250);
+/// How much later than a new connection an old one may respond after an outage.
+const RECOVERY_GRACE: Duration = Duration::from_secs(1);
 
 /// Suspends the connect timeout during silence, with defaults 0.3.
 pub(super) struct SilentEndpoints {
     pool: PeerPool,
+    selector: CandidateSelector,
     defaults: watch::Receiver<Defaults>,
     waiting: Semaphore,
 }
@@ -36,13 +40,19 @@ impl SilentEndpoints {
     /// Waiting calls leave most of the sidecar's `max_connections` to other services.
     pub(super) fn new(
         pool: PeerPool,
+        selector: CandidateSelector,
         defaults: watch::Receiver<Defaults>,
         max_connections: u32,
     ) -> Self {
-        Self { pool, defaults, waiting: Semaphore::new(max_connections.div_ceil(4) as usize) }
+        Self {
+            pool,
+            selector,
+            defaults,
+            waiting: Semaphore::new(max_connections.div_ceil(4) as usize),
+        }
     }
 
-    fn is_enabled(&self) -> bool {
+    pub(super) fn is_enabled(&self) -> bool {
         *self.defaults.borrow() >= Defaults::V0_3
     }
 
@@ -113,7 +123,6 @@ impl SilentEndpoints {
         peer: &StreamPeer,
         attempt: &EndpointAttempt,
         began: Instant,
-        route: &OutboundRoute,
     ) {
         sleep_until(attempt.deadline.min(began + CHECK_DELAY)).await;
         let Some(sidecar) = peer.sidecar() else { return sleep_until(attempt.deadline).await };
@@ -121,14 +130,35 @@ impl SilentEndpoints {
             return sleep_until(attempt.deadline).await;
         }
         // boxed, because few calls get here
-        Box::pin(async {
-            tokio::select! {
-                () = wait_responsive(sidecar, attempt) => {}
-                // a call that can move has left an earlier attempt by itself
-                () = wait_lost(peer, route), if !attempt.may_abandon => {}
+        Box::pin(wait_responsive(sidecar, attempt)).await;
+    }
+
+    /// Resolves when the endpoint responds on another connection, but not on `peer`.
+    pub(super) async fn wait_forgotten(&self, peer: &Arc<PeerConnection>, route: &OutboundRoute) {
+        loop {
+            peer.wait_suspect().await;
+            if let Some(dial) = self.dial_plan(peer, route)
+                && let Ok(other) = self.pool.get(dial, TrafficClass::Small, EarlyUse::Never).await
+                && other.responds().await
+                && timeout(RECOVERY_GRACE, peer.wait_recovered()).await.is_err()
+                && !peer.responds().await
+            {
+                return tracing::debug!("the endpoint has lost the connection");
             }
-        })
-        .await;
+            sleep(ROUND_PAUSE).await;
+        }
+    }
+
+    fn dial_plan(&self, peer: &PeerConnection, route: &OutboundRoute) -> Option<DialPlan> {
+        let view = route.view.borrow().clone()?;
+        let candidates = self.selector.candidates(&view, route.port, |_| 0);
+        let same = candidates.iter().find(|candidate| match candidate.target {
+            PeerTarget::Endpoint(cluster, instance) => {
+                cluster == peer.cluster && instance == peer.instance
+            }
+            PeerTarget::Service(cluster, _) => cluster == peer.cluster,
+        })?;
+        Some(DialPlan::new(same, &route.service))
     }
 }
 

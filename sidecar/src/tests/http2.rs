@@ -241,6 +241,30 @@ async fn requests_after_goaway_are_resent() {
     assert_eq!(answers, ["", "pay"], "one of each connection");
 }
 
+#[tokio::test]
+async fn a_request_after_goaway_that_is_too_large_to_resend_is_refused() {
+    let (listener, addr) = application().await;
+    tokio::spawn(async move {
+        let (mut tcp, _) = listener.accept().await.unwrap();
+        tcp.read_exact(&mut [0; 24]).await.unwrap();
+        let large_stream_window = [0, 0, 6, 4, 0, 0, 0, 0, 0, 0, 4, 1, 0, 0, 0];
+        let large_connection_window = [0, 0, 4, 8, 0, 0, 0, 0, 0, 1, 0, 0, 0];
+        tcp.write_all(&large_stream_window).await.unwrap();
+        tcp.write_all(&large_connection_window).await.unwrap();
+        tcp.read_exact(&mut vec![0; 100_000]).await.unwrap();
+        let goaway = [&[0, 0, 8, 7][..], &[0; 13]].concat();
+        tcp.write_all(&goaway).await.unwrap();
+        tokio::io::copy(&mut tcp, &mut tokio::io::sink()).await
+    });
+    let pair = http_pair(addr).await;
+    let mut sender = client(pair.listen).await;
+    let request = Request::post("http://pay.shop/").body(()).unwrap();
+    let (response, mut stream) = sender.send_request(request, false).unwrap();
+    stream.send_data(vec![0; 100_000].into(), true).unwrap();
+    let error = timeout(SOON, response).await.unwrap().unwrap_err();
+    assert_eq!(error.reason(), Some(Reason::REFUSED_STREAM));
+}
+
 /// gRPC servers do this when they end a call while the client is still sending.
 #[tokio::test]
 async fn a_response_may_complete_before_its_request() {

@@ -3,7 +3,7 @@
 use super::mesh::{Pair, SOON, ask, echo, pair, until};
 use crate::metrics::TrafficDirection::{Inbound, Outbound};
 use crate::peer::{PeerConnection, PeerTarget};
-use causeway_model::WorkloadId;
+use causeway_model::{Defaults, WorkloadId};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -24,7 +24,12 @@ async fn read_one(tcp: &mut TcpStream) -> u8 {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_connection_that_the_peer_forgot_is_replaced() {
+    tokio::join!(replace_forgotten(Defaults::default()), replace_forgotten(Defaults::V0_3));
+}
+
+async fn replace_forgotten(defaults: Defaults) {
     let pair = pair(echo(b"=").await).await;
+    pair.client.defaults.send_replace(defaults);
     assert_eq!(ask(pair.listen, b"one").await.unwrap(), b"=one");
     let first = up(&pair).unwrap();
     pair.forwarder.cut(true);
@@ -99,4 +104,14 @@ async fn a_close_that_an_outage_has_lost_is_repeated() {
         .await;
     pair.forwarder.cut(false);
     pair.client.ended(Outbound, "revoked", 1).await;
+}
+
+#[tokio::test]
+async fn a_stream_waits_for_the_rest_of_its_header() {
+    let pair = pair(echo(b"=").await).await;
+    assert_eq!(ask(pair.listen, b"one").await.unwrap(), b"=one");
+    let (mut send, mut recv) = up(&pair).unwrap().connection.open_bi().await.unwrap();
+    send.write_all(&[0]).await.unwrap();
+    let ended = timeout(Duration::from_secs(6), recv.read_u8()).await;
+    assert!(ended.is_err(), "{ended:?}");
 }

@@ -1,9 +1,11 @@
 //! Reads a message body over HTTP/2.
 
 use super::connection::Http2StreamPermit;
+use super::limits::MIN_STREAM_WINDOW;
 use crate::app_error::AppError;
 use crate::headers::content_length;
 use bytes::Bytes;
+use causeway_runtime::memory;
 use h2::{Reason, RecvStream};
 use http::HeaderMap;
 use hyper::body::{Body, Frame, SizeHint};
@@ -26,6 +28,8 @@ pub(super) struct Http2Body {
     /// The Content-Length of the message.
     length: Option<u64>,
     next: Http2BodyState,
+    /// Bytes that were read, and for which the sender has no new credit yet.
+    unreleased: usize,
     /// Counts the stream against the connection's limit.
     _permit: Option<Arc<Http2StreamPermit>>,
 }
@@ -38,15 +42,33 @@ impl Http2Body {
         permit: Option<Arc<Http2StreamPermit>>,
     ) -> Self {
         let length = content_length(headers);
-        Self { stream, length, next: Http2BodyState::Data, _permit: permit }
+        Self { stream, length, next: Http2BodyState::Data, unreleased: 0, _permit: permit }
+    }
+
+    /// Returns credit. While memory is short, it keeps half of the smallest window.
+    fn release_credit(&mut self, is_short: bool) {
+        let flow = self.stream.flow_control();
+        let smallest = MIN_STREAM_WINDOW as usize;
+        let keeps_half = is_short
+            && flow.used_capacity().checked_add_signed(flow.available_capacity()) == Some(smallest);
+        let bytes = self.unreleased.saturating_sub(if keeps_half { smallest / 2 } else { 0 });
+        self.unreleased -= bytes;
+        // Fails only if more is released than was received.
+        let _ = flow.release_capacity(bytes);
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Frame<Bytes>>, h2::Error>> {
         if self.next == Http2BodyState::Data {
+            if self.unreleased > 0 {
+                self.release_credit(memory::is_short());
+            }
             match ready!(self.stream.poll_data(cx)) {
                 Some(Ok(data)) => {
-                    // Fails only if more is released than was received.
-                    let _ = self.stream.flow_control().release_capacity(data.len());
+                    self.unreleased += data.len();
+                    // otherwise, the data counts against the window until it has been passed on
+                    if !memory::is_short() {
+                        self.release_credit(false);
+                    }
                     return Poll::Ready(Ok(Some(Frame::data(data))));
                 }
                 Some(Err(error)) => return Poll::Ready(end_on_no_error(error)),

@@ -8,7 +8,7 @@ use std::time::Duration;
 const MAX_STREAM_WINDOW: u32 = 256 << 10;
 /// Half of the protocol's initial window. h2 returns credit by then, so a stream that has begun
 /// before the settings arrived still gets more.
-const MIN_STREAM_WINDOW: u32 = 32 << 10;
+pub(super) const MIN_STREAM_WINDOW: u32 = 32 << 10;
 /// This many full windows would reach the memory limit.
 const WINDOWS_PER_LIMIT: u64 = 4096;
 

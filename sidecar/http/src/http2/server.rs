@@ -24,8 +24,6 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 
-const MEMORY_TIMEOUT: Duration = Duration::from_secs(60);
-
 /// Response extension: reset the stream with this code instead of responding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ResetStream(pub u32);
@@ -54,13 +52,7 @@ where
     let mut stop = pin!(stop);
     let mut ends = false;
     // h2 reads a client's initial windows at once, whatever the settings say
-    if timeout(MEMORY_TIMEOUT, wait_for_room()).await.is_err() {
-        tracing::warn!(
-            "closed a new HTTP/2 connection, because this process has been near its cgroup's \
-             memory limit for a minute: raise that limit"
-        );
-        return Ok(());
-    }
+    wait_for_room().await;
     let handshake = tokio::select! {
         biased;
         handshake = timeout(HEADER_TIMEOUT, builder.handshake(io)) => handshake,

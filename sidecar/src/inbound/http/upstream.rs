@@ -23,6 +23,8 @@ use tokio::time::timeout;
 
 /// Maximum sends of a request. The last one uses a new connection.
 const MAX_SEND_ATTEMPTS: u32 = 4;
+/// The HTTP/2 error code for a request that was not processed.
+const REFUSED_STREAM: u32 = 7;
 /// How long to wait for a connection to become reusable after its response was read.
 const POOL_RETURN_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -221,6 +223,10 @@ impl<'a> Upstream<'a> {
         tracing::debug!(%error, ?delivery, reused = self.is_reused, "cannot resend the request");
         if is_http1 && self.is_reused && delivery != Delivery::Unknown {
             return Err(RequestFailure::ConnectionClosing(error));
+        }
+        if !is_http1 && delivery == Delivery::Unprocessed && head.version == Version::HTTP_2 {
+            // the client can send it again, as it would after the application's GOAWAY
+            return Err(RequestFailure::Reset(REFUSED_STREAM));
         }
         Err(error.into())
     }

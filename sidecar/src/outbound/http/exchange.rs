@@ -13,6 +13,7 @@ use super::response_error::{
     record_response_failure, relay_end_of, response_error, undelivered_code,
 };
 use crate::access_log::{AccessLogEntry, ByteMeter};
+use crate::outbound::abandonment::PendingAttempt;
 use crate::outbound::dial::EarlyUse;
 use crate::outbound::error::{OpenAttemptError, OutboundError, client_gone};
 use crate::outbound::lost_endpoint::wait_lost;
@@ -335,7 +336,7 @@ impl StreamOpener for RequestOpener {
         lease: StreamLease,
         header: &StreamHeader,
         meter: &ByteMeter,
-        may_abandon: bool,
+        attempt: &PendingAttempt<'_>,
     ) -> Result<AcceptedRequest, OpenAttemptError> {
         let peer = lease.peer();
         // in a tunnel, a half-close is relayed as the end of the data
@@ -353,15 +354,7 @@ impl StreamOpener for RequestOpener {
         peer.expect_ack();
         let reply = {
             let reply = pin!(read_frame(&mut recv, MAX_STREAM_HEADER));
-            send_until_reply(
-                self,
-                &mut writer,
-                &mut rest,
-                reply,
-                meter,
-                may_abandon.then_some(peer),
-            )
-            .await
+            send_until_reply(self, &mut writer, &mut rest, reply, meter, attempt).await
         };
         if reply.is_err() {
             writer.abort(CloseCode::Done);

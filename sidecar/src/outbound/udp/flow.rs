@@ -4,9 +4,10 @@ use super::FlowProxy;
 use super::routes::FlowRoutes;
 use crate::access_log::{AccessLogEntry, ByteMeter};
 use crate::metrics::{FlowCounters, UdpDropReason};
+use crate::outbound::abandonment::PendingAttempt;
 use crate::outbound::error::{OpenAttemptError, OutboundError, is_retryable_refusal};
 use crate::outbound::lost_endpoint::wait_lost;
-use crate::outbound::open_stream::{check_reply, wait_suspect};
+use crate::outbound::open_stream::check_reply;
 use crate::outbound::opener::StreamOpener;
 use crate::peer::StreamLease;
 use crate::quic_stream::{RelayEnd, RelayStream, StreamHalves};
@@ -211,7 +212,7 @@ impl StreamOpener for FlowOpener<'_> {
         lease: StreamLease,
         header: &StreamHeader,
         _meter: &ByteMeter,
-        may_abandon: bool,
+        attempt: &PendingAttempt<'_>,
     ) -> Result<OpenedFlow, OpenAttemptError> {
         let flow = self.flow;
         let mut stream = RelayStream::new(halves);
@@ -240,7 +241,7 @@ impl StreamOpener for FlowOpener<'_> {
             tokio::select! {
                 reply = &mut reply => reply,
                 never = written => match never {},
-                attempt = wait_suspect(may_abandon.then_some(peer)) => return Err(attempt),
+                error = attempt.wait_abandoned() => return Err(error),
             }
         };
         // UDP tolerates duplicate payloads

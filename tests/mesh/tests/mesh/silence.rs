@@ -78,6 +78,32 @@ fn new_calls_wait_for_the_only_endpoint_until_it_returns_or_is_dead() {
 }
 
 #[test]
+fn a_paused_only_endpoint_runs_each_request_once() {
+    let mesh = Mesh::new("silence-once");
+    let iad = mesh.cluster("iad").start();
+    let service = Service::http("pay");
+    let pay = mesh.sidecar(&iad, "pay").serve("pay.shop:80/http", service.addr()).start();
+    let web = mesh.sidecar(&iad, "web").listen(PAY).flag("--log", "debug").start();
+    let addr = web.addr(PAY);
+    wait_until(SOON, "the first call", || get(addr, "/").is_ok_and(|got| got.status == 200));
+    let copies = || web.process.log().matches("opening a stream").count();
+    wait_until(SOON, "it is logged", || copies() > 0);
+    let before = copies();
+
+    pay.process.signal(Signal::STOP);
+    let mut tcp = TcpStream::connect(addr).unwrap();
+    tcp.write_all(b"DELETE /once HTTP/1.1\r\nHost: pay\r\n\r\n").unwrap();
+    tcp.set_read_timeout(Some(Duration::from_millis(2500))).unwrap();
+    assert_eq!(tcp.read(&mut [0]).unwrap_err().kind(), ErrorKind::WouldBlock);
+    pay.process.signal(Signal::CONT);
+    tcp.set_read_timeout(Some(SOON)).unwrap();
+    let mut status = [0; 12];
+    tcp.read_exact(&mut status).unwrap();
+    assert_eq!(&status, b"HTTP/1.1 200");
+    assert_eq!(copies(), before + 1);
+}
+
+#[test]
 fn a_first_call_waits_for_a_paused_endpoint() {
     let mesh = Mesh::new("silence-first");
     let iad = mesh.cluster("iad").flag("--defaults", "0.3").start();

@@ -2,6 +2,7 @@
 
 use super::AcceptedRequest;
 use crate::access_log::ByteMeter;
+use crate::outbound::abandonment::PendingAttempt;
 use crate::outbound::error::OpenAttemptError;
 use crate::outbound::open_stream::{check_reply, first_frames};
 use crate::outbound::opener::StreamOpener;
@@ -88,7 +89,7 @@ impl StreamOpener for BufferedRequest {
         lease: StreamLease,
         header: &StreamHeader,
         _: &ByteMeter,
-        _: bool,
+        _: &PendingAttempt<'_>,
     ) -> Result<Self::Opened, OpenAttemptError> {
         let peer = lease.peer();
         let mut writer = MessageWriter::new(send);

@@ -1,0 +1,68 @@
+//! Tells when to use small buffers, and delays new work near the memory limit.
+
+use super::{cgroup, private_bytes};
+use std::cell::Cell;
+use std::time::{Duration, Instant};
+use tokio::sync::Mutex;
+use tokio::time::sleep;
+
+const SHORT_PERCENT: u64 = 50;
+/// The rest of the limit is for the kernel, the code, and work that has begun.
+const FULL_PERCENT: u64 = 85;
+/// A process with less of the limit cannot relieve a group that others fill.
+const RESPONSIBLE_PERCENT: u64 = 33;
+/// How long a reading is valid, and the time for one waiter to allocate before the next continues.
+const ADMISSION_INTERVAL: Duration = Duration::from_millis(5);
+const FULL_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+const WARNING_INTERVAL: Duration = Duration::from_secs(30);
+
+thread_local! {
+    static LAST_READING: Cell<Option<(Instant, u64)>> = const { Cell::new(None) };
+}
+
+/// Whether half of the memory limit is in use.
+pub fn is_short() -> bool {
+    cgroup::limit().is_some_and(|limit| used_percent(limit) >= SHORT_PERCENT)
+}
+
+/// Waits while the process is close to its memory limit.
+pub async fn wait_for_room() {
+    if let Some(limit) = cgroup::limit()
+        && used_percent(limit) >= FULL_PERCENT
+    {
+        Box::pin(wait_in_turn(limit)).await;
+    }
+}
+
+async fn wait_in_turn(limit: u64) {
+    static WARNED_AT: Mutex<Option<Instant>> = Mutex::const_new(None);
+    let mut warned_at = WARNED_AT.lock().await;
+    sleep(ADMISSION_INTERVAL).await;
+    while used_percent(limit) >= FULL_PERCENT {
+        if warned_at.is_none_or(|time| time.elapsed() >= WARNING_INTERVAL) {
+            *warned_at = Some(Instant::now());
+            tracing::warn!(
+                "new calls wait, because {FULL_PERCENT} % of the cgroup's memory limit of {} MiB \
+                 is in use: raise that limit",
+                limit >> 20
+            );
+        }
+        sleep(FULL_CHECK_INTERVAL).await;
+    }
+}
+
+fn used_percent(limit: u64) -> u64 {
+    if let Some((time, percent)) = LAST_READING.get()
+        && time.elapsed() < ADMISSION_INTERVAL
+    {
+        return percent;
+    }
+    let share = |bytes: u64| bytes * 100 / limit.max(1);
+    let mut percent = share(private_bytes().unwrap_or(0) as u64);
+    if percent > RESPONSIBLE_PERCENT {
+        // after a handover, the old process shares the limit
+        percent = percent.max(cgroup::private_bytes().map_or(0, share));
+    }
+    LAST_READING.set(Some((Instant::now(), percent)));
+    percent
+}
