@@ -12,6 +12,7 @@ from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
+import slow_http2
 from cluster import Cluster
 from line import Line
 from sites import APPLICATION, Site
@@ -33,7 +34,7 @@ def linked(mbit: int, rtt_ms: int) -> tuple[Cluster, Cluster, Line]:
 
 
 @contextmanager
-def limited_sidecar(cluster: Cluster, peer: str) -> Iterator[None]:
+def limited_sidecar(cluster: Cluster, start: Callable[[], None]) -> Iterator[None]:
     """Starts the sidecar in a control group of version 1 or 2 with a memory limit."""
     root = Path("/sys/fs/cgroup")
     is_v1 = (root / "memory").is_dir()
@@ -42,7 +43,7 @@ def limited_sidecar(cluster: Cluster, peer: str) -> Iterator[None]:
     try:
         (group / ("memory.limit_in_bytes" if is_v1 else "memory.max")).write_text(str(MEMORY_LIMIT))
         cluster.launcher = ["sh", "-c", f'echo $$ >{group}/cgroup.procs && exec "$@"', "sh"]
-        cluster.start_sidecar(peer)
+        start()
         yield
     finally:
         if process := cluster.processes.get(APPLICATION):
@@ -59,7 +60,10 @@ def private_mib(cluster: Cluster) -> int:
 def slow_readers() -> None:
     """Each reader takes several times what its socket can buffer."""
     a, b, _line = linked(1000, 4)
-    with limited_sidecar(a, "b"), limited_sidecar(b, "a"):
+    with (
+        limited_sidecar(a, partial(a.start_sidecar, "b")),
+        limited_sidecar(b, partial(b.start_sidecar, "a")),
+    ):
         wait_for("the first call", partial(call, a.client))
         readers = [connect(a.client, 15) for _ in range(SLOW_READERS)]
         for reader in readers:
@@ -82,6 +86,27 @@ def slow_readers() -> None:
             lambda: expect(max(private_mib(a), private_mib(b)) <= 20, "over 20 MiB"),
         )
         print(f"afterwards {[private_mib(a), private_mib(b)]} MiB")
+
+
+def slow_uploads() -> None:
+    """A server reads HTTP/2 uploads slowly, each of which has its own connection."""
+    a, b, _line = linked(1000, 4)
+    received = slow_http2.serve(b.client)
+    with (
+        limited_sidecar(b, partial(b.start_server, "http")),
+        limited_sidecar(a, partial(a.start_client, APPLICATION, "b")),
+    ):
+        wait_for("the first call", partial(slow_http2.get, a.client))
+        for _ in range(SLOW_READERS):
+            slow_http2.start_upload(a.client)
+        peaks = [0, 0]
+        deadline = time.monotonic() + 120
+        while (done := sum(size > 400_000 for size in list(received.values()))) < SLOW_READERS:
+            expect(time.monotonic() < deadline, f"only {done} uploads have progressed")
+            slow_http2.get(a.client)
+            peaks = list(map(max, peaks, map(private_mib, (a, b))))
+            time.sleep(0.5)
+        print(f"{SLOW_READERS} uploads: client and server had up to {peaks} MiB")
 
 
 def p99_ms(connection: socket.socket) -> float:
@@ -121,10 +146,10 @@ def background() -> None:
     expect(min(on_line, delivered) > 20 * unmarked and acks > 0, "marks are missing")
 
 
-def full_link() -> None:
-    """Four sidecars download through a long queue. Both clusters name them, until they stop."""
-    a, b, line = linked(10, 40)
-    line.configure(queue=250_000)
+def full_link(mbit: int, queue: int) -> None:
+    """Four sidecars download through one queue. They are named until they stop."""
+    a, b, line = linked(mbit, 40)
+    line.configure(queue=queue)
     b.start_sidecar("a")
     clients = range(20, 24)
     for index in clients:
@@ -138,7 +163,8 @@ def full_link() -> None:
         expect("the link from b to a is full" in text and "calling app-b.test" in text, text)
         print(cluster.name, text[text.index("it carries") :].split(";")[0])
 
-    for cluster in (b, a):
+    # a short queue shows only by its loss, which the sender measures
+    for cluster in (b, a) if queue > 10_000 else (b,):
         wait_for("the full link is named", partial(expect_named, cluster), 60)
     for index in clients:
         a.processes[index].send_signal(signal.SIGSTOP)
@@ -168,6 +194,8 @@ def ingress() -> None:
 SCENARIOS: dict[str, Callable[[], None]] = {
     "slow-readers": slow_readers,
     "background": background,
-    "full-link": full_link,
+    "slow-uploads": slow_uploads,
+    "full-link": partial(full_link, 10, 250_000),
+    "full-link-short": partial(full_link, 4, 5000),
     "ingress": ingress,
 }

@@ -1,7 +1,7 @@
 //! Link states and metrics for operators.
 //!
-//! A link is `one-way` if packets between some pair of gateways arrive in only one direction and no
-//! pair works in both. This is more informative than `down`.
+//! The probes that steer traffic decide whether a link works. They measure round trips, so once
+//! they fail, heartbeats tell whether only one direction is lost.
 
 use causeway_api::LinkState;
 use causeway_catalog::LinkRecord;
@@ -26,7 +26,8 @@ pub fn link_state(state: &GatewayState, link: &LinkRecord) -> (LinkState, Option
         return (LinkState::Paused, stale);
     }
     let cluster = link.peer.id;
-    let reached = state.forwarder.reaches(cluster) == Some(true)
+    let probes_return = state.forwarder.reaches(cluster) == Some(true);
+    let reached = probes_return
         || state.transit.path_to(cluster).is_some()
         || state
             .forwarder
@@ -38,7 +39,7 @@ pub fn link_state(state: &GatewayState, link: &LinkRecord) -> (LinkState, Option
         (peer.sessions.len(), peer.imports.stale_for(now), peer.health.is_one_way(now))
     });
     let (sessions, stale, one_way) = known.unwrap_or_default();
-    if one_way {
+    if one_way && !probes_return {
         return (LinkState::OneWay, stale);
     }
     (classify(sessions, stale, reached), stale)

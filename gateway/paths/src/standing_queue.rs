@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 const LONG_QUEUE: Duration = Duration::from_millis(20);
 /// A short queue counts if it overflows, and loses this many thousandths.
-const SHORT_QUEUE: Duration = Duration::from_millis(5);
+const SHORT_QUEUE: Duration = Duration::from_millis(3);
 const OVERFLOW_LOSS: u64 = 20;
 /// A queue is reported after this time.
 const MIN_AGE: Duration = Duration::from_secs(10);

@@ -25,6 +25,9 @@ pub(crate) fn validate(file: &ConfigSection, config: &SidecarConfig) {
             file.reject(key, format!("list at most {MAX_COMPRESSED_SERVICES} services"));
         }
     }
+    if config.background_dscp != 0 && config.background.is_empty() {
+        file.reject("background-dscp", "it marks nothing: name a service with `background`");
+    }
     check_locality(file, config);
     check_values(file, config);
 }
