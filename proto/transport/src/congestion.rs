@@ -48,6 +48,7 @@ impl ControllerFactory for CongestionFactory {
             shared: Arc::default(),
             sent: 0,
             in_flight: 0,
+            in_flight_at_ack: 0,
             acked: 0,
             is_seeded: false,
             tail: None,
@@ -151,6 +152,8 @@ struct CongestionController {
     sent: u64,
     /// An upper bound of the bytes in flight.
     in_flight: u64,
+    /// The part of them that was sent before the last ACK.
+    in_flight_at_ack: u64,
     /// The bytes that the current ACK has acknowledged.
     acked: u64,
     is_seeded: bool,
@@ -171,15 +174,23 @@ impl CongestionController {
         if self.is_urgent() {
             return self.in_flight + 3 * self.model.mtu();
         }
+        self.limit_without_acks(Instant::now(), window)
+    }
+
+    fn limit_without_acks(&self, now: Instant, window: u64) -> u64 {
+        let mtu = self.model.mtu();
+        let rtt =
+            if self.model.has_stalled() { self.shared.min_rtt() } else { self.model.smoothed_rtt };
+        let congested = match self.outage.bytes_if_congested(now, mtu, rtt) {
+            0 => window,
+            // the extra packets of an earlier silence may all be lost, and must not use this up
+            extra => window.max(self.in_flight_at_ack) + extra,
+        };
         if window < MIN_WINDOW {
-            let rtt = if self.model.has_stalled() {
-                self.shared.min_rtt()
-            } else {
-                self.model.smoothed_rtt
-            };
-            return window + self.outage.bytes_if_congested(Instant::now(), self.model.mtu(), rtt);
+            congested
+        } else {
+            congested.max(window + self.outage.bytes(now, mtu))
         }
-        window + self.outage.bytes(Instant::now(), self.model.mtu())
     }
 
     fn is_urgent(&self) -> bool {
@@ -287,6 +298,7 @@ impl Controller for CongestionController {
 
     fn on_end_acks(&mut self, now: Instant, in_flight: u64, _: bool, _: Option<u64>) {
         self.in_flight = in_flight;
+        self.in_flight_at_ack = in_flight;
         if in_flight == 0 {
             self.tail = None;
         }
@@ -305,6 +317,7 @@ impl Controller for CongestionController {
 
     fn on_congestion_event(&mut self, now: Instant, sent: Instant, _: bool, lost_bytes: u64) {
         self.in_flight = self.in_flight.saturating_sub(lost_bytes);
+        self.in_flight_at_ack = self.in_flight_at_ack.saturating_sub(lost_bytes);
         self.model.on_loss(now, sent, lost_bytes);
     }
 
@@ -360,6 +373,18 @@ mod tests {
             });
             assert_eq!(overdue, [None, (in_flight > 0).then_some(kept), None]);
         }
+    }
+
+    #[test]
+    fn packets_beyond_the_window_do_not_delay_the_next_extra_packet() {
+        let now = Instant::now();
+        let built = Arc::new(CongestionFactory).build(now, 1200).into_any();
+        let mut controller = built.downcast::<CongestionController>().unwrap();
+        controller.model.smoothed_rtt = Duration::from_millis(40);
+        controller.on_end_acks(now, 48_000, false, None);
+        let limit =
+            |millis| controller.limit_without_acks(now + Duration::from_millis(millis), 2400);
+        assert_eq!([100, 300].map(limit), [2400, 50_400]);
     }
 
     #[test]

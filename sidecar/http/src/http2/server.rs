@@ -52,7 +52,11 @@ where
     let mut stop = pin!(stop);
     let mut ends = false;
     // h2 reads a client's initial windows at once, whatever the settings say
-    wait_for_room().await;
+    tokio::select! {
+        biased;
+        () = wait_for_room() => {}
+        () = &mut stop => return Ok(()),
+    }
     let handshake = tokio::select! {
         biased;
         handshake = timeout(HEADER_TIMEOUT, builder.handshake(io)) => handshake,

@@ -137,6 +137,18 @@ fn a_collapsed_window_reopens_while_a_past_stall_inflates_the_rtt() {
         link.model.smoothed_rtt = smoothed * MS;
         link.model.on_ack(link.now, link.now - latest * MS, 100, false);
         assert_eq!(link.model.window() > 10 * link.model.mtu(), is_open, "{smoothed}, {latest}");
+        link.model.ceiling = 0;
+    }
+}
+
+#[test]
+fn a_collapsed_window_reopens_when_a_long_rtt_halves() {
+    let mut link = Bottleneck::new(RTT, 0.5);
+    link.run(10_000 * MS);
+    link.model.smoothed_rtt = 300 * MS;
+    for (latest, is_open) in [(200, false), (110, true), (200, true)] {
+        link.model.on_ack(link.now, link.now - latest * MS, 100, false);
+        assert_eq!(link.model.window() > 10 * link.model.mtu(), is_open, "{latest}");
     }
 }
 
