@@ -39,7 +39,7 @@ use causeway_transport::{
 };
 use causeway_wire::data::{
     BackgroundServices, CompressedServices, DataHello, DataMessage, LARGE_PACKETS, RESET_NOTICES,
-    WorkloadDescription,
+    STREAM_CREDIT, WorkloadDescription,
 };
 use causeway_wire::{CloseCode, Message};
 use futures_util::future::Shared;
@@ -175,6 +175,9 @@ impl PeerConnection {
         let readers = StalledReaders::new(connection.clone(), spare, hello.version.protocol);
         if hello.version.protocol >= RESET_NOTICES {
             readers.flow_control().enable_reset_notices();
+        }
+        if hello.version.protocol >= STREAM_CREDIT {
+            readers.flow_control().enable_keepalive_queries();
         }
         let liveness = ConnectionLiveness::new(connection.stats().udp_rx.datagrams, now);
         Self {

@@ -8,6 +8,7 @@
 mod abandoned;
 mod capsules;
 mod first_bytes;
+mod idle;
 mod plain;
 mod quick_ack;
 mod reset;
@@ -16,6 +17,7 @@ mod tunnel;
 
 pub(crate) use capsules::{CapsuleWriter, FlowContext, FlowEnd, record_flow_end, relay_capsules};
 pub(crate) use first_bytes::{FirstSender, wait_first_sender};
+pub(crate) use idle::wait_plain_idle;
 pub(crate) use plain::{RelaySide, relay_plain};
 pub(crate) use reset::reset_tcp;
 pub(crate) use tunnel::relay_tunnel;
@@ -29,7 +31,7 @@ use crate::wake_filter::poll_when_woken;
 use abandoned::wait_abandoned;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use causeway_runtime::tcp::try_read_draining;
-use causeway_transport::DataSendStream;
+use causeway_transport::{DataSendStream, StreamId};
 use causeway_wire::CloseCode;
 use libc::MSG_MORE;
 use quick_ack::{QuickAckPolicy, acknowledge};
@@ -134,11 +136,16 @@ pub(crate) async fn relay(
 }
 
 /// Resolves on a TCP reset or the idle timeout.
-async fn wait_reset_or_idle(tcp: &TcpStream, meter: &ByteMeter, idle: Duration) -> RelayEnd {
+async fn wait_reset_or_idle(
+    tcp: &TcpStream,
+    stream: StreamId,
+    context: RelayContext<'_>,
+    idle: Duration,
+) -> RelayEnd {
     tokio::select! {
         // a finished or back-pressured read does not notice a reset
         _ = tcp.ready(Interest::ERROR) => RelayEnd::TcpReset,
-        () = meter.idle(idle) => RelayEnd::Idle,
+        () = idle::wait_idle(tcp, stream, context, idle) => RelayEnd::Idle,
     }
 }
 
@@ -169,7 +176,7 @@ async fn relay_both_ways(
 ) -> RelayEnd {
     let (send, recv) = stream.halves();
     let mut reader = ChunkReader::new(recv);
-    let aborted = pin!(wait_reset_or_idle(tcp, context.meter, idle));
+    let aborted = pin!(wait_reset_or_idle(tcp, send.id(), context, idle));
     let mut aborted = pin!(poll_when_woken(aborted));
     let mut to_peer_open = true;
     let mut state = FromPeerState::Open;

@@ -22,6 +22,7 @@ mod path_quality;
 mod reader;
 mod reset_notices;
 mod stripe_sender;
+mod tcp_keepalives;
 mod wire_bytes;
 mod writer;
 
@@ -48,6 +49,7 @@ use rustc_hash::FxHashMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
+use tcp_keepalives::TcpKeepalives;
 use tokio::sync::Notify;
 use writer::OutboundTransfer;
 
@@ -114,6 +116,7 @@ struct FlowControlState {
     uni_streams: u64,
     stripe_connections: StripeConnections,
     resets: TcpResetNotices,
+    keepalives: TcpKeepalives,
     /// The position in the send order that is being served. See `writer::next_position`.
     virtual_time: i32,
     /// This side's control stream is open, so stripes may follow.
@@ -173,6 +176,7 @@ impl FlowControl {
             uni_streams: UNI_STREAMS.into(),
             stripe_connections: StripeConnections::default(),
             resets: TcpResetNotices::default(),
+            keepalives: TcpKeepalives::default(),
             virtual_time: 0,
             has_control_stream: false,
             closed: false,

@@ -294,6 +294,21 @@ pub struct TcpResetNotice {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResetConfirmation;
 
+/// Asks whether the application at the other end of an idle `stream` sends TCP keepalives. Sent on
+/// the control stream, from protocol version [`STREAM_CREDIT`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TcpKeepaliveQuery {
+    /// The QUIC stream that carries the TCP connection.
+    pub stream: u64,
+}
+
+/// The reply to each [`TcpKeepaliveQuery`], in the same order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TcpKeepaliveReply {
+    /// Whether it does.
+    pub is_enabled: bool,
+}
+
 /// How much data the reader of `stream` accepts. Sent on the control stream, once it has read
 /// [`INITIAL_CREDIT`] bytes. Replaces earlier limits, also higher ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -378,5 +393,9 @@ messages! {
         25 = BackgroundServices(BackgroundServices),
         /// Marks a connection for them.
         26 = Background(BackgroundRequest),
+        /// Asks about the application's TCP keepalives.
+        27 = TcpKeepaliveQuery(TcpKeepaliveQuery),
+        /// The reply to that.
+        28 = TcpKeepaliveReply(TcpKeepaliveReply),
     }
 }

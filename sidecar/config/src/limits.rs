@@ -28,8 +28,8 @@ settings! {
             duration(secs(5)).range(millis(100), secs(300)),
         /// Idle timeout for connections; 0s disables it.
         ///
-        /// An idle TCP connection is reset. The default is that of Envoy and Istio: dead
-        /// connections do not pile up, and protocols with long pauses send keepalives more often.
+        /// An idle TCP connection is reset, unless an application with a sidecar has TCP keepalives
+        /// on. The default is that of Envoy and Istio.
         pub idle_timeout: ConfigDuration =
             duration(secs(3600)).rule("a duration from 1s to 7d, or 0s for none", is_idle_timeout),
         /// Time after which an unused connection to another sidecar is closed.

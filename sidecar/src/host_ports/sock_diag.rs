@@ -28,6 +28,9 @@ const AF_INET: u8 = 2;
 const AF_INET6: u8 = 10;
 const IPPROTO_TCP: u8 = 6;
 const TCP_LISTEN: u32 = 10;
+const TCP_ESTABLISHED: u8 = 1;
+/// The value of `idiag_timer` while no data is in flight, and keepalives are on.
+const KEEPALIVE_TIMER: u8 = 2;
 
 /// The listening addresses in this thread's network namespace. `None` if the kernel lacks the
 /// interface, or a sandbox forbids it.
@@ -53,6 +56,14 @@ pub(crate) fn is_closed(from: SocketAddr, to: SocketAddr) -> Option<bool> {
     let is_shut_down = field(message, 74) == Some(INET_DIAG_SHUTDOWN.to_ne_bytes())
         && message[76] == SHUTDOWN_MASK;
     is_found.then_some(!has_inode || is_shut_down)
+}
+
+/// Whether the quiet connection `from` one address `to` another sends keepalives.
+pub(crate) fn has_keepalive_timer(from: SocketAddr, to: SocketAddr) -> bool {
+    look_up(from, to).is_some_and(|buffer| {
+        field(&buffer, 4) == Some(SOCK_DIAG_BY_FAMILY.to_ne_bytes())
+            && field(&buffer, HEADER_BYTES + 1) == Some([TCP_ESTABLISHED, KEEPALIVE_TIMER])
+    })
 }
 
 /// Whether one lookup, which is much cheaper than a list, finds a listener for `addr`.

@@ -20,7 +20,7 @@ use crate::first_bytes::{DetectedProtocol, sniff};
 use crate::metrics::TrafficDirection;
 use crate::outbound::{LONG_DETECTION_TIMEOUT, OutboundAdmission, accept_loop};
 use crate::quic_stream::RelayEnd;
-use crate::relay::{RelaySide, relay_plain, reset_tcp};
+use crate::relay::{RelaySide, relay_plain, reset_tcp, wait_plain_idle};
 use crate::wake_filter::poll_when_woken;
 use causeway_capture::original_destination;
 use causeway_model::{AccessMode, ReasonCode};
@@ -333,7 +333,9 @@ impl PlaintextCall {
                 relayed = relay_plain(tcp, &application, count) => {
                     Ok(if relayed.is_ok() { done } else { ReasonCode::TcpReset })
                 }
-                () = access.meter.idle(self.idle_timeout()) => Ok(RelayEnd::Idle.reason()),
+                () = wait_plain_idle(&application, tcp, &access.meter, self.idle_timeout()) => {
+                    Ok(RelayEnd::Idle.reason())
+                }
             }
         };
         if !matches!(ended, Ok(reason) if reason == done) {

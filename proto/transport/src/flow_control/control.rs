@@ -9,7 +9,7 @@ use crate::error::FrameError;
 use crate::frames::read_frame;
 use causeway_wire::data::{
     BackgroundRequest, DataMessage, LargePacketStripe, MAX_STREAM_HEADER, RedundancyRequest,
-    ResetConfirmation, StripeEnd, StripeStart,
+    ResetConfirmation, StripeEnd, StripeStart, TcpKeepaliveReply,
 };
 use causeway_wire::{CloseCode, Message};
 use quinn::{Connection, ConnectionError, SendStream};
@@ -22,7 +22,7 @@ use tokio::sync::mpsc;
 const REVIEW_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum unsent messages, and announced stripes that have not arrived. A peer that follows the
 /// protocol stays far below it.
-const MAX_BACKLOG: usize = 1 << 16;
+pub(super) const MAX_BACKLOG: usize = 1 << 16;
 /// Above the priority of all data.
 const CONTROL_PRIORITY: i32 = 1;
 
@@ -49,6 +49,7 @@ impl FlowControl {
         state.closed = true;
         state.stripe_connections.close();
         state.resets.close();
+        state.keepalives.close();
         state.outbound.clear();
         state.credits.wake_all();
         state.inbound.values_mut().for_each(super::InboundTransfer::wake);
@@ -172,6 +173,11 @@ impl FlowControl {
                 self.send(state, ResetConfirmation);
             }
             DataMessage::ResetConfirmation(_) => state.resets.on_confirmation(),
+            DataMessage::TcpKeepaliveQuery(query) => {
+                let is_enabled = state.keepalives.own.contains(&query.stream);
+                self.send(state, TcpKeepaliveReply { is_enabled });
+            }
+            DataMessage::TcpKeepaliveReply(reply) => state.keepalives.on_reply(reply.is_enabled),
             DataMessage::Background(request) => _ = self.congestion.set_background(request.dscp),
             DataMessage::Redundancy(_) => _ = self.congestion.enable_redundancy(),
             DataMessage::LargePacketRequest(_) => self.demand.requested.notify_one(),

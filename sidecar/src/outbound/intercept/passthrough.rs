@@ -5,7 +5,7 @@ use crate::outbound::error::OutboundError;
 use crate::outbound::http::refuse_with_response;
 use crate::outbound::{AcceptedConnection, OutboundAdmission};
 use crate::quic_stream::RelayEnd;
-use crate::relay::{RelaySide, relay_plain, reset_tcp};
+use crate::relay::{RelaySide, relay_plain, reset_tcp, wait_plain_idle};
 use crate::wake_filter::poll_when_woken;
 use causeway_model::ReasonCode;
 use socket2::{SockRef, TcpKeepalive};
@@ -118,7 +118,9 @@ impl OutsideConnection {
             refusal = poll_when_woken(revoked) => {
                 Err(Some((refusal.reason(), refusal.to_string())))
             }
-            () = access.meter.idle(idle) => Err(Some((RelayEnd::Idle.reason(), String::new()))),
+            () = wait_plain_idle(tcp, &upstream, &access.meter, idle) => {
+                Err(Some((RelayEnd::Idle.reason(), String::new())))
+            }
             () = admission.force_close.cancelled() => Err(None),
             never = count_dry_run => never,
         };
