@@ -46,6 +46,12 @@ pub(crate) trait ServiceDirectory: Send + Sync + 'static {
     /// Subscribes to the service of `name` until the result is dropped. A name that pins a cluster
     /// sees only that cluster's offers.
     fn subscribe(&self, name: &VipName) -> SubscribedService;
+    /// Whether a clusterset name has another address than the local name. Known once a gateway has
+    /// sent any service.
+    fn has_clusterset_addresses(&self) -> bool {
+        false
+    }
+
     /// Returns the virtual address of `name`, allocating one if needed.
     fn vip(&self, name: VipName) -> DirectoryFuture<Result<Vip, VipQueryError>>;
     /// Returns the name that owns `vip`.
@@ -213,6 +219,14 @@ impl NameTable {
     /// Returns the name that owns `vip`, without marking it as in use.
     async fn name_of(&self, vip: Vip) -> Result<VipName, MeshNameError> {
         self.directory.name_of(vip).await.map_err(lookup_error)
+    }
+
+    /// The name whose address answers a DNS query for `name`.
+    fn answering(&self, name: &VipName) -> VipName {
+        if name.is_clusterset() && !self.directory.has_clusterset_addresses() {
+            return name.service.clone().into();
+        }
+        name.clone()
     }
 
     /// Looks up `name` and marks it as in use.

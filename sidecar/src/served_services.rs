@@ -4,7 +4,7 @@
 mod bindings;
 mod exposure_check;
 
-pub(crate) use bindings::port_bindings;
+pub(crate) use bindings::{BindingHistory, port_bindings};
 pub(crate) use exposure_check::watch_exposure;
 
 use crate::config::{ServeSpec, SidecarConfig, services};

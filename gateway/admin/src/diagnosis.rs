@@ -5,6 +5,7 @@
 
 mod failures;
 mod hangs;
+mod implicit_failover;
 mod latency;
 mod onset;
 mod overload;

@@ -168,7 +168,15 @@ mod tests {
 
     fn register() -> ToGateway {
         let services = Vec::new();
-        Register { request: 1, services, locality: None, weight: 1, overlay: Vec::new() }.into()
+        Register {
+            request: 1,
+            services,
+            locality: None,
+            weight: 1,
+            overlay: Vec::new(),
+            former: Vec::new(),
+        }
+        .into()
     }
 
     /// The busiest legitimate sidecar: it serves, uses and watches the maximum, and sends updates

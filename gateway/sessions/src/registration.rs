@@ -5,9 +5,10 @@ use causeway_catalog::{Catalog, DeclarePorts};
 use causeway_gateway_state::{
     ClusterReplica, LiveWorkloads, RequestError, min_enforcing_version, protocol_mismatch,
 };
-use causeway_model::{ReasonCode, ServiceName};
+use causeway_model::{ReasonCode, ServiceName, SpiffeRole};
 use causeway_presence::{WorkloadRow, WorkloadService};
 use causeway_wire::control::{Advice, MAX_SERVED, Register, ServedService};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// How long to wait for this replica to apply a change it just proposed.
@@ -73,6 +74,26 @@ pub(crate) async fn register(
     };
     tracing::debug!(services = row.services.len(), weight = row.weight, "registering");
     Ok(workloads.attach(row)?)
+}
+
+/// The services of an accepted registration, and the former ones whose policies it may still read.
+pub(crate) fn services_with_calls(
+    replica: &ClusterReplica,
+    sidecar: &AttachedSidecar,
+    register: &Register,
+) -> BTreeSet<ServiceName> {
+    let catalog = replica.catalog();
+    let may_read = |name: &&ServiceName| match sidecar.identity.role() {
+        // the policies of its namespace still apply after the service is deleted
+        SpiffeRole::Workload { namespace, .. } if catalog.service(name).is_none() => {
+            namespace == *name.namespace()
+        }
+        _ => catalog.may_serve(&sidecar.identity, name).is_ok(),
+    };
+    // one place is for the ports without a service
+    let room = MAX_SERVED.saturating_sub(register.services.len() + 1);
+    let former = register.former.iter().take(room).filter(may_read);
+    register.services.iter().map(|served| &served.name).chain(former).cloned().collect()
 }
 
 /// Checks that one workload may serve `count` services.

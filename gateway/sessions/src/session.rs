@@ -38,7 +38,7 @@ use causeway_wire::control::{
 };
 use causeway_wire::evacuation::SIDECAR_EVACUATIONS;
 use causeway_wire::telemetry::siblings::AttributedReport;
-use causeway_wire::view::ServiceView;
+use causeway_wire::view::{OfferScope, ServiceView};
 use configuration::SentConfiguration;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -388,7 +388,8 @@ impl<'h> SidecarSession<'h> {
             return self.out.send(refused).await;
         }
         let advice = registration::advice(&self.state.replica, &request);
-        self.serves = request.services.into_iter().map(|served| served.name).collect();
+        self.serves =
+            registration::services_with_calls(&self.state.replica, &self.sidecar, &request);
         self.feed.follow(ChangeTopic::ServedService, &self.serves);
         self.registered = true;
         self.forget_unused_services();
@@ -466,6 +467,7 @@ impl<'h> SidecarSession<'h> {
             for offer in &mut merged.view.offers {
                 offer.policy_digest = None;
                 offer.has_silent = false;
+                offer.scope = OfferScope::AllNames;
             }
         }
         if let Some(rules) = balancing

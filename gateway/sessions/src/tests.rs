@@ -96,7 +96,14 @@ fn workload(gateway: &Fixture) -> WorkloadId {
 }
 
 fn register(request: u32) -> Register {
-    Register { request, services: Vec::new(), locality: None, weight: 1, overlay: Vec::new() }
+    Register {
+        request,
+        services: Vec::new(),
+        locality: None,
+        weight: 1,
+        overlay: Vec::new(),
+        former: Vec::new(),
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

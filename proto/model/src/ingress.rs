@@ -4,7 +4,7 @@
 //! Gateways read only the keys.
 
 use crate::route::HostPattern;
-use crate::{Route, RouteName, ServiceName};
+use crate::{Route, RouteName, ServiceName, Since};
 use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -101,6 +101,9 @@ pub struct BackendEntry {
     /// Its servers, if it is outside the mesh.
     #[serde(default)]
     pub addresses: Vec<SocketAddr>,
+    /// Whether routes mean its clusterset name, although this cluster has the service too.
+    #[serde(default, skip_serializing_if = "Since::<5>::omit")]
+    pub is_clusterset: bool,
 }
 
 impl BackendEntry {
@@ -204,8 +207,13 @@ mod tests {
     #[test]
     fn backends_are_found_by_their_keys() {
         let service: ServiceName = "web.shop".parse().unwrap();
-        let backend =
-            BackendEntry { service: service.clone(), port: 80, http2: false, addresses: vec![] };
+        let backend = BackendEntry {
+            service: service.clone(),
+            port: 80,
+            http2: false,
+            addresses: vec![],
+            is_clusterset: false,
+        };
         let keys = ["HTTPRoute a.b:1", &backend.key(), "listener a.b:1"];
         let entries = keys.map(|key| (key.into(), "".into())).into();
         assert_eq!(Vec::from_iter(backend_services(&entries)), [service]);

@@ -50,6 +50,17 @@ impl FromStr for Label {
 pub struct ClusterName(Label);
 
 impl ClusterName {
+    const CLUSTERSET: &str = "causeway-clusterset";
+
+    /// In a [`crate::VipName`], it stands for all clusters that export the service.
+    pub(crate) fn clusterset() -> Self {
+        Self(Label(Self::CLUSTERSET.into()))
+    }
+
+    pub(crate) fn is_clusterset(&self) -> bool {
+        self.as_str() == Self::CLUSTERSET
+    }
+
     /// The name as text.
     pub fn as_str(&self) -> &str {
         self.0.as_str()

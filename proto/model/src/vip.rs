@@ -141,6 +141,23 @@ pub struct VipName {
     pub cluster: Option<ClusterName>,
 }
 
+impl VipName {
+    /// The name of the exported endpoints of `service`, in all clusters.
+    pub fn clusterset(service: ServiceName) -> Self {
+        Self { service, cluster: Some(ClusterName::clusterset()) }
+    }
+
+    /// Whether it is from [`Self::clusterset`].
+    pub fn is_clusterset(&self) -> bool {
+        self.cluster.as_ref().is_some_and(ClusterName::is_clusterset)
+    }
+
+    /// The only cluster that it leads to, if it names one.
+    pub fn pinned_cluster(&self) -> Option<&ClusterName> {
+        self.cluster.as_ref().filter(|cluster| !cluster.is_clusterset())
+    }
+}
+
 impl From<ServiceName> for VipName {
     fn from(service: ServiceName) -> Self {
         Self { service, cluster: None }

@@ -222,6 +222,25 @@ impl InboundPolicy {
         self.decide(caller, service, operation)
     }
 
+    /// Like [`Self::authorize`], for a call that has begun. It outlasts the removal of its port,
+    /// as when a Kubernetes selector changes.
+    pub fn authorize_open(
+        &self,
+        caller: &Caller,
+        service: &ServiceName,
+        operation: &Operation<'_>,
+    ) -> InboundDecision {
+        let decision = self.authorize(caller, service, operation);
+        match decision.refused {
+            Some(RefuseReason::ServiceUnknown { .. } | RefuseReason::PortUnknown { .. })
+                if self.application.find(service, operation.port()).is_some() =>
+            {
+                self.decide(caller, service, operation)
+            }
+            _ => decision,
+        }
+    }
+
     /// Applies the policies of `binding` to a caller that reaches its application port another way.
     /// `operation` must name the binding's service port.
     pub fn authorize_binding(

@@ -23,8 +23,8 @@ use crate::telemetry::details::TrafficDetails;
 use crate::telemetry::outside::OutsideReport;
 use crate::view::VersionInfo;
 use causeway_model::{
-    ClusterId, DryRunRefusal, Health, Locality, PortSet, Revision, ServiceName, Vip, VipName,
-    WorkloadId, format,
+    ClusterId, DryRunRefusal, Health, Locality, PortSet, Revision, ServiceName, Since, Vip,
+    VipName, WorkloadId, format,
 };
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, SocketAddr};
@@ -201,6 +201,9 @@ pub struct Register {
     pub weight: u16,
     /// Addresses at which sidecars of the same cluster can reach it directly; at most 8.
     pub overlay: Vec<SocketAddr>,
+    /// Services that it has stopped serving, the latest first. Their open calls need policies.
+    #[serde(with = "Since::<5>")]
+    pub former: Vec<ServiceName>,
 }
 
 /// Reports the health of a served service.

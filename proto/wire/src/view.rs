@@ -64,6 +64,21 @@ pub struct Offer {
     /// No endpoint is healthy, but one was until it fell silent, at most [`MAX_SILENT_WAIT`] ago.
     #[serde(default, with = "Since::<5>")]
     pub has_silent: bool,
+    /// Which names of the service lead to it.
+    #[serde(default, with = "Since::<5>")]
+    pub scope: OfferScope,
+}
+
+/// The names that lead to an offer, besides the one that is pinned to its cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum OfferScope {
+    /// The local name and the clusterset name.
+    #[default]
+    AllNames,
+    /// This cluster's offer, which it does not export.
+    LocalName,
+    /// Another cluster's offer of a service that this cluster has too, without failover.
+    ClustersetName,
 }
 
 impl Offer {

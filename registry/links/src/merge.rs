@@ -3,7 +3,7 @@
 use causeway_model::{
     ClusterFacts, ClusterId, Locality, PortKey, PortSet, Protocol, Revision, ServiceName,
 };
-use causeway_wire::view::{Offer, ServiceView};
+use causeway_wire::view::{Offer, OfferScope, ServiceView};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A linked cluster's offer of a service.
@@ -144,7 +144,9 @@ pub fn merge_by_link_order(
     });
     let local = local.map(|offer| match kept.first() {
         // a local offer without endpoints serves none of its own ports
-        Some(defined) if offer.total == 0 => Offer { ports: defined.ports.clone(), ..offer },
+        Some(defined) if offer.total == 0 && defined.scope == OfferScope::AllNames => {
+            Offer { ports: defined.ports.clone(), ..offer }
+        }
         _ => offer,
     });
     let offers = local.into_iter().chain(kept).collect();

@@ -348,6 +348,7 @@ fn told(cluster: &ClusterFacts, healthy: u32, port: &str) -> Offer {
         evacuated: Default::default(),
         policy_digest: None,
         has_silent: false,
+        scope: Default::default(),
     }
 }
 

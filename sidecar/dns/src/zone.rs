@@ -222,7 +222,12 @@ fn clusterset_owner(labels: &[&[u8]]) -> ZoneNode {
             non_terminal(namespace)
         }
         [service, namespace, svc] if svc.eq_ignore_ascii_case(b"svc") => {
-            service_owner(ports, service, namespace, None)
+            match service_owner(ports, service, namespace, None) {
+                ZoneNode::Service(name, ports) => {
+                    ZoneNode::Service(VipName::clusterset(name.service), ports)
+                }
+                other => other,
+            }
         }
         _ => ZoneNode::NonExistent,
     }
@@ -273,6 +278,9 @@ fn parse<T: FromStr>(label: &[u8]) -> Option<T> {
 /// The PTR target for `name`.
 pub(crate) fn forward_name(mesh: &Name, name: &VipName) -> Option<Name> {
     let service = [name.service.service().as_str(), name.service.namespace().as_str()];
+    if name.is_clusterset() {
+        return zone(service.into_iter().chain(["svc"])).append_domain(&clusterset_zone()).ok();
+    }
     let cluster = name.cluster.as_ref().map(|cluster| ["at", cluster.as_str()]);
     zone(service.into_iter().chain(cluster.into_iter().flatten())).append_domain(mesh).ok()
 }
@@ -301,7 +309,10 @@ mod tests {
         assert_eq!(owner("PAY.Shop.MESH."), service("pay.shop"));
         assert_eq!(owner("pay.shop.at.phx.mesh."), service("pay.shop@phx"));
         assert_eq!(owner("pay.shop.AT.PHX.mesh."), service("pay.shop@phx"));
-        assert_eq!(owner("pay.shop.svc.clusterset.local."), service("pay.shop"));
+        assert_eq!(
+            owner("pay.shop.svc.clusterset.local."),
+            service("pay.shop@causeway-clusterset")
+        );
         // Labels such as `svc` and `at` are valid service, namespace and cluster names.
         assert_eq!(owner("svc.at.mesh."), service("svc.at"));
         assert_eq!(owner("at.at.at.at.mesh."), service("at.at@at"));
@@ -315,7 +326,7 @@ mod tests {
         assert_eq!(owner("_http._tcp.pay.shop.at.phx.mesh."), ports("pay.shop@phx", false, http));
         assert_eq!(
             owner("_http._tcp.pay.shop.svc.clusterset.local."),
-            ports("pay.shop", false, http)
+            ports("pay.shop@causeway-clusterset", false, http)
         );
         assert_eq!(
             owner("_53._udp.pay.shop.mesh."),

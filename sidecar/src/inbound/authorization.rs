@@ -11,7 +11,7 @@ use crate::access_log::DryRunDenial;
 use crate::config::{PlaintextMode, SharedPortsMode};
 use causeway_model::{AccessMode, PortKey, ServiceName};
 use causeway_policy::{
-    AccessOutcome, InboundDecision, InboundPolicy, Operation, PendingHeaders, PortScope,
+    AccessOutcome, Caller, InboundDecision, InboundPolicy, Operation, PendingHeaders, PortScope,
     RefuseReason,
 };
 use causeway_wire::CloseCode;
@@ -112,7 +112,7 @@ impl<'a> CallPolicies<'a> {
 
     /// Decides on a new call.
     pub(super) fn admit(&self, policy: &Arc<InboundPolicy>, wanted: PortAccess<'_>) -> Verdict {
-        let named = self.evaluate_named(policy, wanted)?;
+        let named = self.evaluate_named(policy, wanted, InboundPolicy::authorize)?;
         self.check_network_policies(policy)?;
         if !self.can_decide(policy) {
             return Err(Self::unknown());
@@ -146,11 +146,16 @@ impl<'a> CallPolicies<'a> {
     /// Decides on an open call. A new service on its port does not end it while that service's
     /// policies are unknown.
     pub(super) fn evaluate(&self, policy: &Arc<InboundPolicy>, wanted: PortAccess<'_>) -> Verdict {
-        let named = self.evaluate_named(policy, wanted)?;
+        let named = self.evaluate_named(policy, wanted, InboundPolicy::authorize_open)?;
         Ok(named.or(self.evaluate_port(policy, wanted)?))
     }
 
-    fn evaluate_named(&self, policy: &Arc<InboundPolicy>, wanted: PortAccess<'_>) -> Verdict {
+    fn evaluate_named(
+        &self,
+        policy: &Arc<InboundPolicy>,
+        wanted: PortAccess<'_>,
+        authorize: fn(&InboundPolicy, &Caller, &ServiceName, &Operation<'_>) -> InboundDecision,
+    ) -> Verdict {
         // what was received before the close can still be read
         if let InboundCaller::Meshed(peer, _) = self.call.caller
             && let Some(close) = peer.local_close()
@@ -160,7 +165,7 @@ impl<'a> CallPolicies<'a> {
         }
         let Some((service, port)) = self.call.named() else { return Ok(None) };
         let decision = self.decide(policy, service, port, wanted, |operation| {
-            policy.authorize(self.call.principal(), service, operation)
+            authorize(policy, self.call.principal(), service, operation)
         });
         if let Some(reason) = decision.refused {
             return Err(reason.into());

@@ -61,7 +61,7 @@ impl MeshNameResolver {
 impl MeshNames for MeshNameResolver {
     fn cached(&self, name: &VipName) -> Option<ResolvedVip> {
         let names = self.names.get()?;
-        let known = names.table().by_name(name)?;
+        let known = names.table().by_name(&names.answering(name))?;
         let ports = known.ports()?;
         // the slow path reports the reason
         if known.unavailable_reason().is_some() {
@@ -72,7 +72,7 @@ impl MeshNames for MeshNameResolver {
     }
 
     fn has_appeared(&self, name: &VipName) -> bool {
-        self.names.get().is_some_and(|names| names.table().has_appeared(name))
+        self.names.get().is_some_and(|names| names.table().has_appeared(&names.answering(name)))
     }
 
     fn prefetch(&self, name: &VipName) {
@@ -109,7 +109,11 @@ impl MeshNames for MeshNameResolver {
         let names = Arc::clone(&self.names);
         Box::pin(async move {
             let names = names.wait().await;
-            let found = names.find(name).await?;
+            let mut found = names.find(names.answering(&name)).await?;
+            if found.name != names.answering(&name) {
+                // the cluster's defaults have arrived meanwhile
+                found = names.find(names.answering(&name)).await?;
+            }
             // a service in use that has lost all offers no longer exists
             let ports = found.ports().ok_or(MeshNameError::Unknown)?;
             if let Some(why) = found.unavailable_reason() {

@@ -104,6 +104,7 @@ fn view(service: &str, offers: &[&str]) -> ServiceView {
         evacuated: Default::default(),
         policy_digest: None,
         has_silent: false,
+        scope: Default::default(),
     };
     ServiceView { name: service.parse().unwrap(), offers: (1..).zip(offers).map(offer).collect() }
 }

@@ -92,7 +92,14 @@ impl AssignedIngress {
             let defaults_before =
                 std::mem::replace(&mut defaults, *self.control.defaults().borrow());
             if has_changed || defaults != defaults_before || !errors.is_empty() {
+                let imports = config.backends().filter(|backend| backend.is_clusterset);
+                let imports: BTreeMap<_, _> = imports
+                    .map(|backend| {
+                        (backend.service.clone(), VipName::clusterset(backend.service.clone()))
+                    })
+                    .collect();
                 let subscribe = |to: &VipName| {
+                    let to = imports.get(&to.service).unwrap_or(to);
                     joining.hold(&to.service, self.subscribe(to, &outside, defaults))
                 };
                 errors = self.open(&mut ports, config.compile(&name, &subscribe));
@@ -193,6 +200,7 @@ impl AssignedIngress {
             evacuated: Default::default(),
             policy_digest: None,
             has_silent: false,
+            scope: Default::default(),
         };
         let view = ServiceView { name: service.clone(), offers: vec![offer] };
         let (sender, view) = watch::channel(Some(view.into()));

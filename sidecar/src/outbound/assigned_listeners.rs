@@ -69,8 +69,7 @@ impl AssignedListeners {
     /// Accepts connections until the guard is dropped. Accepted connections continue.
     fn listen(&self, listener: &AssignedListener, socket: TcpListener) -> DropGuard {
         let ListenerTasks { data, tasks, ownership } = &self.runtime;
-        let subscribed =
-            self.services.subscribe(&VipName { service: listener.service.clone(), cluster: None });
+        let subscribed = self.services.subscribe(&VipName::clusterset(listener.service.clone()));
         let port = PortKey::tcp(listener.port);
         let route = OutboundRoute::new(listener.service.clone(), port, subscribed.view);
         let closed = CancellationToken::new();

@@ -4,6 +4,23 @@ use crate::config::{ServeSpec, SidecarConfig};
 use causeway_policy::{PortBinding, PortBindings};
 use causeway_wire::control::Assigned;
 
+const MAX_FORMER_BINDINGS: usize = 1024;
+
+/// The bindings that a workload has had, the latest first.
+#[derive(Default)]
+pub(crate) struct BindingHistory(Vec<PortBinding>);
+
+impl BindingHistory {
+    /// Records the `current` bindings, and returns the former ones.
+    pub(crate) fn update(&mut self, current: &[PortBinding]) -> Vec<PortBinding> {
+        let mut former = std::mem::take(&mut self.0);
+        former.retain(|binding| !current.contains(binding));
+        former.truncate(MAX_FORMER_BINDINGS);
+        self.0 = [current, &former].concat();
+        former
+    }
+}
+
 pub(super) fn binding(spec: &ServeSpec) -> PortBinding {
     PortBinding { service: spec.service.clone(), port: spec.port, application: spec.upstream }
 }
@@ -31,5 +48,10 @@ pub(crate) fn port_bindings<'a>(
     }
     let marker = services.iter().find(|service| service.marks_complete());
     let is_complete = config.instance.is_none() || marker.is_some();
-    PortBindings { bindings, is_complete, other_ports: marker.map(|marker| marker.name.clone()) }
+    PortBindings {
+        bindings,
+        former: Vec::new(),
+        is_complete,
+        other_ports: marker.map(|marker| marker.name.clone()),
+    }
 }

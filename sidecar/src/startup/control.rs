@@ -4,7 +4,7 @@ use crate::config::{SidecarConfig, services};
 use crate::inbound::SilenceHold;
 use crate::names::ServiceWatch;
 use crate::peer::{InstanceDiscovery, TrustMonitor};
-use crate::served_services::{ServedPorts, port_bindings};
+use crate::served_services::{BindingHistory, ServedPorts, port_bindings};
 use causeway_control::{
     ControlClient, ControlStatus, RegistrationError, ServedPolicies, ServiceSubscription,
 };
@@ -83,7 +83,7 @@ pub(super) async fn registration(
 }
 
 /// The access rules of each served service whose policies are known.
-fn rules<'a>(
+fn known_rules<'a>(
     served: impl Iterator<Item = &'a ServiceName>,
     access: &ServedPolicies,
 ) -> BTreeMap<ServiceName, AccessRules> {
@@ -115,6 +115,7 @@ pub(super) fn policy(
     let config = config.clone();
     let control = control.clone();
     let ports = served.clone();
+    let history = Mutex::new(BindingHistory::default());
     let compile = move || {
         let specs = Arc::clone(&ports.borrow());
         let assigned = control.assigned().borrow().clone();
@@ -124,13 +125,17 @@ pub(super) fn policy(
         let exports = BTreeMap::clone(&control.exported().borrow());
         let assignments = assigned.iter().flat_map(|assigned| &assigned.services);
         let other_ports = assignments.filter(|one| one.marks_complete()).map(|one| &one.name);
-        let mut own_rules = rules(served.keys().chain(other_ports), &control.access().borrow());
+        let mut own_rules =
+            known_rules(served.keys().chain(other_ports), &control.access().borrow());
         let backends = control.backend_policies();
         let mut rules: BTreeMap<_, _> =
             backends.borrow().values().map(|(_, access)| service_rules(access)).collect();
         rules.append(&mut own_rules);
         let active = specs.iter().filter(|spec| rules.contains_key(&spec.service));
-        let application = port_bindings(&config, active, assigned.as_deref());
+        let mut application = port_bindings(&config, active, assigned.as_deref());
+        application.former = history.lock().update(&application.bindings);
+        let former = application.former.iter().map(|binding| &binding.service);
+        rules.append(&mut known_rules(former, &control.access().borrow()));
         Arc::new(
             InboundPolicy::new(own.clone(), served, exports, rules).with_application(application),
         )

@@ -4,8 +4,8 @@
 use super::control::ControlDiscovery;
 use crate::names::{ServiceDirectory, ServiceWatch, SubscribedService};
 use causeway_control::{ControlClient, EndpointLookupError, VipQueryError};
-use causeway_model::{ClusterName, ServiceName, Vip, VipName};
-use causeway_wire::view::{EndpointView, ServiceView};
+use causeway_model::{ClusterName, Defaults, ServiceName, Vip, VipName};
+use causeway_wire::view::{EndpointView, Offer, OfferScope, ServiceView};
 use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -16,12 +16,18 @@ type ControlFuture<T, E> = Pin<Box<dyn Future<Output = Result<T, E>> + Send>>;
 impl ServiceDirectory for ControlDiscovery {
     fn subscribe(&self, name: &VipName) -> SubscribedService {
         let subscription = self.control().subscribe(&name.service);
-        let all = subscription.receiver();
         let view = match name.cluster.clone() {
-            Some(cluster) => pinned(all, cluster),
-            None => all,
+            Some(_) if name.is_clusterset() => {
+                restricted(subscription.all_offers(), |offer| offer.scope != OfferScope::LocalName)
+            }
+            Some(cluster) => pinned(subscription.all_offers(), cluster),
+            None => subscription.receiver(),
         };
         SubscribedService { view, guard: Box::new(subscription) }
+    }
+
+    fn has_clusterset_addresses(&self) -> bool {
+        *self.control().defaults().borrow() >= Defaults::V0_3
     }
 
     fn vip(&self, name: VipName) -> ControlFuture<Vip, VipQueryError> {
@@ -44,12 +50,18 @@ impl ServiceDirectory for ControlDiscovery {
     }
 }
 
-/// Restricts `all` to the offers of `cluster` while the result has receivers. Must be called inside
-/// a runtime.
-fn pinned(mut all: ServiceWatch, cluster: ClusterName) -> ServiceWatch {
+fn pinned(all: ServiceWatch, cluster: ClusterName) -> ServiceWatch {
+    restricted(all, move |offer| offer.cluster.name == cluster)
+}
+
+/// Restricts `all` to some offers while the result has receivers. Must be called inside a runtime.
+fn restricted(
+    mut all: ServiceWatch,
+    keeps: impl Fn(&Offer) -> bool + Send + 'static,
+) -> ServiceWatch {
     let only = move |view: &ServiceView| {
         let mut view = view.clone();
-        view.offers.retain(|offer| offer.cluster.name == cluster);
+        view.offers.retain(&keeps);
         Arc::new(view)
     };
     let (sender, view) = watch::channel(all.borrow_and_update().as_deref().map(&only));
@@ -91,6 +103,7 @@ mod tests {
             evacuated: Default::default(),
             policy_digest: None,
             has_silent: false,
+            scope: Default::default(),
         };
         let offers = (1..).zip(clusters).map(offer).collect();
         Some(Arc::new(ServiceView { name: "pay.shop".parse().unwrap(), offers }))

@@ -75,6 +75,7 @@ impl Tour<'_> {
         self.mesh.env.run_ok(&["export", SERVICE, "--to", "iad", "--context", "phx"]).await?;
         // In a federation, services of the same name are separate by default.
         self.mesh.env.run_ok(&["federation", "set", "--merge", "shop", "--context", "iad"]).await?;
+        self.allow_search_failover().await?;
         wait::until("iad lists both replicas", SETTLE_TIMEOUT, async || {
             let services = self.mesh.env.services(DemoCluster::Iad.name()).await?;
             for cluster in DemoCluster::BOTH {
@@ -90,6 +91,17 @@ impl Tour<'_> {
         let listen = format!("--listen={}={SERVICE}:80", search::listen_addr());
         self.mesh.start_search_sidecar(SearchSidecar::CALLER, &identity, &listen).await?;
         Ok(replicas)
+    }
+
+    async fn allow_search_failover(&self) -> Result<()> {
+        let file = self.mesh.env.dir.join("search.yaml");
+        let document = format!(
+            "apiVersion: causeway/v1\nkind: Service\nmetadata: {{ name: {SERVICE} }}\n\
+             spec: {{ ports: [80/http], failover: true }}\n"
+        );
+        std::fs::write(&file, document)?;
+        self.mesh.env.run_ok(&["apply", "-f", &file.to_string_lossy(), "--context", "iad"]).await?;
+        Ok(())
     }
 
     /// Starts `rate` requests per second, however long they take, until a batch is as expected.

@@ -1,7 +1,7 @@
 //! Applies the traffic rules to every service whose totals leave room for a problem.
 
 use super::service_traffic::{LATEST_SECS, ServiceTraffic, TRIAL_SECS, WINDOW_SECS, calls, failed};
-use super::{failures, hangs, latency, overload};
+use super::{failures, hangs, implicit_failover, latency, overload};
 use crate::traffic::locality::TransferSums;
 use crate::traffic::{self, ClusterDirectory, OfferIndex, ServiceTotals};
 use causeway_api::diagnosis::DiagnosedCause;
@@ -46,6 +46,7 @@ pub(super) fn examine(state: &GatewayState, totals: &ServiceTotals) -> TrafficFi
     let own = state.replica.node.cluster().name.as_str();
     let sent = || TransferSums::read(&state.telemetry, WINDOW_SECS, None).by_namespace();
     causes.extend(overload::spilled_calls(totals.edges(), own, sent));
+    causes.extend(implicit_failover::find(&state.replica, totals.edges()));
     let mut gaps = totals.gaps(&state.telemetry);
     gaps.extend(examiner.gap());
     let named: HashSet<_> = causes.iter().flat_map(|cause| &cause.location.service).collect();

@@ -17,7 +17,7 @@ use causeway_model::{AccessPort, Protocol, ReasonCode, ServiceName, ServicePort}
 use causeway_presence::WorkloadRow;
 use causeway_runtime::suggest::{closest_name, did_you_mean};
 use causeway_wire::telemetry::links::AskCall;
-use causeway_wire::view::Offer;
+use causeway_wire::view::{Offer, OfferScope};
 use std::sync::Arc;
 
 pub(super) async fn trace(
@@ -34,6 +34,7 @@ pub(super) async fn trace(
         workload: caller.workload,
     };
     let mut offers = state.services.view(&service, requester).view.offers;
+    offers.retain(|offer| offer.scope != OfferScope::ClustersetName);
     let port = find_port(&offers, &service, parse_optional_field("to", port)?)?;
     offers.retain(|offer| offer.ports.protocol(port.key()).is_some());
     let call = AskCall {

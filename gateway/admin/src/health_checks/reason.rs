@@ -82,6 +82,7 @@ reasons! {
     SheddingService = "shedding-service", Application, "sheds requests";
     SlowEndpoint = "slow-endpoint", Application, "is slower than the other endpoints";
     SlowService = "slow-service", Application, "responds slowly";
+    ImplicitFailover = "implicit-failover", Policy, "loses connections to another cluster";
     SpilledCalls = "spilled-calls", Application, "loses calls to other zones or regions";
     CancelledCalls = "cancelled-calls", Client, "has callers that give up too early";
     InvalidRequests = "invalid-requests", Client, "has callers that send invalid requests";

@@ -191,7 +191,11 @@ spec:
         let (Some(ExportTo::Clusters(from)), ExportTo::Clusters(to)) = (known, &to.0) else {
             // Documents can come in any order, so exporting an unknown service creates a
             // placeholder without ports.
-            let service = || DefineService { service: name.clone(), ports: PortSet::default() };
+            let service = || DefineService {
+                service: name.clone(),
+                ports: PortSet::default(),
+                failover: false,
+            };
             let placeholder = context.catalog.service(name).is_none()
                 && !context.batch_contains("Service", &name.to_string());
             let placeholder = placeholder

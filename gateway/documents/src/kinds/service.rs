@@ -28,6 +28,11 @@ pub(super) struct ServiceSpec {
     /// immediately. If omitted, the first workload that serves the service declares the ports.
     #[schemars(with = "BTreeSet<AsString<ServicePort>>", length(max = PortSet::MAX))]
     ports: PortsSpec,
+    /// Whether calls from this cluster may go to other clusters that export a service of the same
+    /// name. Without the setting defaults = "0.3", they always may.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schemars(extend("default" = false))]
+    failover: bool,
 }
 
 /// Ports in document form.
@@ -89,14 +94,15 @@ spec:
             errors.add("spec.ports", Some(&json!([])), ReasonCode::PortsDiffer, rule);
             return Vec::new();
         }
-        let first = had.as_ref().is_some_and(PortSet::is_empty);
+        let failover = to.failover;
+        let first = from.is_some_and(|from| from.ports.0.is_empty() && from.failover == failover);
         let was = Precondition::Service(had);
         let service = name.clone();
         // Gateways of earlier releases support declaring ports, but not changing them.
         vec![if first {
             PlanStep::change("spec.ports", was, DeclarePorts { service, ports })
         } else {
-            PlanStep::change("spec.ports", was, DefineService { service, ports })
+            PlanStep::change("spec.ports", was, DefineService { service, ports, failover })
         }]
     }
 }
@@ -110,7 +116,10 @@ impl KindStorage for ServiceKind {
     }
 
     fn read(catalog: &Catalog, name: &ServiceName) -> Option<ServiceSpec> {
-        catalog.service(name).map(|service| ServiceSpec { ports: PortsSpec(service.ports.clone()) })
+        catalog.service(name).map(|service| ServiceSpec {
+            ports: PortsSpec(service.ports.clone()),
+            failover: service.failover,
+        })
     }
 
     fn deletion(name: ServiceName) -> ResourceDeletion {

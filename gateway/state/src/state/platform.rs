@@ -4,6 +4,7 @@
 
 use super::assignments::AssignmentTable;
 use super::ingresses::IngressTable;
+use super::service_views::name_scope::may_fail_over;
 use super::{ChangeFeed, ClusterReplica, LinkTable, LiveWorkloads, StateChange};
 use causeway_inventory::{Inventory, InventoryChange, MeshOffers, WorkloadAddresses};
 use causeway_model::ServiceName;
@@ -215,7 +216,7 @@ impl PlatformMirror {
                 // A service of the same name in another cluster is unrelated until this one has
                 // joined.
                 elsewhere: catalog.service(name).is_some()
-                    && (imports.any(|import| import.total() > 0)
+                    && (may_fail_over(&catalog, name) && imports.any(|import| import.total() > 0)
                         || catalog.routes_of(name).next().is_some()),
             }
         }

@@ -150,7 +150,11 @@ impl ChangeFeed {
                     _ = parts.insert(CatalogPart::Policies)
                 }
                 CatalogEvent::RouteChanged(_) => _ = parts.insert(CatalogPart::Routes),
-                CatalogEvent::ExportChanged(name) => self.sessions.publish_export(name),
+                CatalogEvent::ExportChanged(name) => {
+                    self.sessions.publish_export(name);
+                    // it decides whether the clusterset name covers this cluster
+                    self.sessions.publish(&StateChange::Service(name.clone()));
+                }
                 other => match change_of(other) {
                     Some(StateChange::Catalog) => _ = parts.insert(CatalogPart::All),
                     Some(change) => self.sessions.publish(&change),

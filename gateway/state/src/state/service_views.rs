@@ -4,6 +4,7 @@
 
 mod candidate_cache;
 mod evacuated_subset;
+pub(super) mod name_scope;
 mod platform_answers;
 mod platform_rules;
 mod scan;
@@ -110,7 +111,7 @@ impl ServiceViews {
         let mut rules = PlatformRules::new(&platform, name, requester.instance);
         let mut merged = self.merged(&catalog, &sources, &keys, name, requester, rules.as_mut());
         let balancing = rules.map(|mut rules| {
-            rules.restrict_remote(&mut merged.view);
+            rules.restrict_remote(&catalog, &mut merged.view);
             rules.balancing
         });
         (merged, balancing)
@@ -200,6 +201,7 @@ impl ServiceViews {
             evacuated,
             policy_digest: None,
             has_silent: healthy == 0 && self.workloads.deaths.lock().has_silent(name),
+            scope: name_scope::of_own_offer(catalog, name),
         })
     }
 
@@ -390,6 +392,7 @@ fn peer_offer(
         evacuated,
         policy_digest: peer.endpoints.policy_digest(import.handle()),
         has_silent: stale.is_none() && peer.endpoints.has_silent(import.handle()),
+        scope: name_scope::of_import(catalog, name, false),
         ..import.offer(stale, &endpoints)
     };
     let may_merge = match &link.merge_namespaces {

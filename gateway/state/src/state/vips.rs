@@ -7,7 +7,7 @@
 use super::{ClusterReplica, LinkTable};
 use crate::request_error::RequestError;
 use causeway_catalog::{AllocateVips, Catalog, CommandOutcome, CommandRefusal, MAX_VIP_BATCH};
-use causeway_model::{ReasonCode, Revision, Vip, VipName};
+use causeway_model::{GatewayFacts, ReasonCode, Revision, Vip, VipName};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,6 +15,8 @@ use std::time::Duration;
 use tokio::sync::{Notify, mpsc};
 use tokio_util::sync::CancellationToken;
 
+/// Replicas from before this format would not allocate a clusterset address, and so differ.
+const CLUSTERSET_FORMAT: u16 = 5;
 /// Maximum number of pending requests from all sidecars.
 const MAX_WAITING: usize = 8_192;
 /// Shorter than the sidecar's 2 s timeout, so that it can report the cause of a failure.
@@ -128,6 +130,19 @@ impl VipAllocator {
 
     /// Queues an allocation for `name`. The result goes to `waiter`.
     pub fn allocate_vip(&self, name: VipName, waiter: VipWaiter) -> Result<(), RequestError> {
+        let is_older = |gateway: &&GatewayFacts| {
+            self.replica.registry.lacks_format(gateway.node, CLUSTERSET_FORMAT)
+        };
+        if name.is_clusterset()
+            && let Some(older) = self.replica.catalog().gateways().find(is_older)
+        {
+            let message = format!(
+                "gateway {} cannot store the clusterset address of {}: upgrade it, or set defaults \
+                 to 0.2",
+                older.node, name.service
+            );
+            return Err(RequestError::new(ReasonCode::MemberTooOld, message));
+        }
         self.queue.add(name, waiter)
     }
 
@@ -141,7 +156,7 @@ impl VipAllocator {
 
     /// Whether this or a linked cluster offers the service. A pinned name only matches its cluster.
     fn is_offered(&self, catalog: &Catalog, name: &VipName) -> bool {
-        let meant = |cluster| name.cluster.as_ref().is_none_or(|pinned| pinned == cluster);
+        let meant = |cluster| name.pinned_cluster().is_none_or(|pinned| pinned == cluster);
         if meant(&self.replica.node.cluster().name) && catalog.service(&name.service).is_some() {
             return true;
         }
@@ -249,7 +264,7 @@ impl VipAllocator {
 
 fn not_offered(name: &VipName) -> RequestError {
     let service = &name.service;
-    let message = match &name.cluster {
+    let message = match name.pinned_cluster() {
         Some(cluster) => format!(
             "cluster {cluster} does not offer service {service} to this cluster: link to it and \
              export the service there, or use {service} without a cluster"

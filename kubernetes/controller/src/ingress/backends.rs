@@ -98,12 +98,15 @@ impl<'a> BackendIndex<'a> {
             Some(BackendEntry {
                 service: key.service.service_name().parse().ok()?,
                 port: self.mesh_port(key).ok()?,
+                is_clusterset: declared.is_some() && imported.contains(&key.service),
                 http2: port.app_protocol == "kubernetes.io/h2c",
                 addresses: if is_outside { self.servers(key, port) } else { Vec::new() },
             })
         };
         all.filter_map(entry)
-            .filter(|backend| backend.http2 || !backend.addresses.is_empty())
+            .filter(|backend| {
+                backend.http2 || backend.is_clusterset || !backend.addresses.is_empty()
+            })
             .collect()
     }
 

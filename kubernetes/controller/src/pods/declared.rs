@@ -18,6 +18,8 @@ pub(crate) struct DeclaredService {
     pub(crate) is_meshed: bool,
     /// Whether it has the type ExternalName, which cannot be exported.
     pub(crate) is_external: bool,
+    /// Whether its local name may lead to other clusters.
+    pub(crate) failover: bool,
 }
 
 /// Why a Service is not reachable through the mesh.
@@ -102,6 +104,7 @@ impl PodServices {
             unavailable_reason: self.unavailable_reason(key),
             is_meshed: self.meshed.contains(key),
             is_external: service.is_external,
+            failover: service.failover,
         })
     }
 

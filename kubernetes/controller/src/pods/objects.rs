@@ -9,8 +9,11 @@ use causeway_model::inventory::{PlatformService, TopologyHints};
 use causeway_model::{PortSet, ServiceName};
 use k8s_openapi::api::core::v1::{Service, ServicePort};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointPort, EndpointSlice};
+use kube::ResourceExt;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+
+const FAILOVER_ANNOTATION: &str = "causeway.mesh/failover";
 
 /// A Service.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,6 +23,8 @@ pub(super) struct KubeService {
     pub(super) is_headless: bool,
     /// Whether the type is ExternalName.
     pub(super) is_external: bool,
+    /// Whether its local name may lead to other clusters.
+    pub(super) failover: bool,
     pub(super) ports: Vec<KubeServicePort>,
     /// The description for other clusters, used if it is exported.
     pub(super) exported: ExportedService,
@@ -56,6 +61,7 @@ impl KubeService {
             ip: spec.cluster_ip.as_deref().and_then(|ip| ip.parse().ok()),
             is_headless: spec.cluster_ip.as_deref() == Some("None"),
             is_external,
+            failover: has_failover(service),
             ports: if is_external {
                 Vec::new()
             } else {
@@ -73,6 +79,15 @@ impl KubeService {
         let number = if self.is_headless { target } else { port.number };
         format!("{number}{}", port.protocol)
     }
+}
+
+fn has_failover(service: &Service) -> bool {
+    let Some(value) = service.annotations().get(FAILOVER_ANNOTATION) else { return false };
+    value.parse().unwrap_or_else(|_| {
+        let name = ObjectKey::of(&service.metadata).service_name();
+        tracing::warn!("ignoring {FAILOVER_ANNOTATION}={value:?} of {name}: use true or false");
+        false
+    })
 }
 
 /// The endpoints in an EndpointSlice.

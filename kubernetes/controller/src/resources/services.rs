@@ -28,7 +28,10 @@ impl ResourceReconciler {
         self.is_changed |= self.objects.len() != before || self.complete.insert(source);
         for (key, service) in services.iter() {
             let id = (source, key.clone());
-            let spec = json!({ "ports": service.ports });
+            let mut spec = json!({ "ports": service.ports });
+            if service.failover {
+                spec["failover"] = true.into();
+            }
             let known = self.objects.get(&id).map(|stored| &stored.object.data["spec"]);
             let is_wanted = known.is_some() || service.unavailable_reason.is_none();
             if is_wanted && !service.ports.is_empty() && known != Some(&spec) {

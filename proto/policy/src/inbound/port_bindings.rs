@@ -45,6 +45,8 @@ pub enum PortScope<'a> {
 pub struct PortBindings {
     /// If a service port is listed twice, calls go to the first.
     pub bindings: Vec<PortBinding>,
+    /// Those that were removed. They only apply to the calls that had begun.
+    pub former: Vec<PortBinding>,
     /// Whether a port without a binding is known to belong to no service.
     pub is_complete: bool,
     /// The name whose policies protect such a port.
@@ -53,7 +55,10 @@ pub struct PortBindings {
 
 impl PortBindings {
     pub(super) fn find(&self, service: &ServiceName, port: PortKey) -> Option<&PortBinding> {
-        self.bindings.iter().find(|one| one.port.key() == port && one.service == *service)
+        self.bindings
+            .iter()
+            .chain(&self.former)
+            .find(|one| one.port.key() == port && one.service == *service)
     }
 
     /// The binding that stands in for a TCP port of no service.

@@ -78,6 +78,7 @@ fn register_opaque() -> Register {
 fn register() -> Register {
     let served = |name, health| ServedService { name: parsed(name), ports: ports(), health };
     Register {
+        former: Vec::new(),
         request: 4,
         services: vec![served("a.b", Health::Healthy), served("payments.shop", Health::Draining)],
         locality: Some(locality("AD-1")),
@@ -290,6 +291,7 @@ fn service() -> ServiceView {
         evacuated: Default::default(),
         policy_digest: None,
         has_silent: false,
+        scope: Default::default(),
     };
     let imported = Offer {
         cluster: facts("phx", 2),

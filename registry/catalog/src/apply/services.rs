@@ -87,7 +87,11 @@ impl Catalog {
         let name = &c.service;
         let is_new = !self.services.contains_key(name);
         CatalogLimit::Services.check(self.services.len() + usize::from(is_new))?;
-        if self.services.get(name).is_some_and(|service| service.ports == c.ports) {
+        if self
+            .services
+            .get(name)
+            .is_some_and(|service| service.ports == c.ports && service.failover == c.failover)
+        {
             return Ok(done([]));
         }
         self.services.update(
@@ -95,6 +99,7 @@ impl Catalog {
             || new_service(context, name),
             |service| {
                 service.ports.clone_from(&c.ports);
+                service.failover = c.failover;
                 service.changed = context.revision;
             },
         );
@@ -131,6 +136,7 @@ fn new_service(context: CommandContext<'_>, name: &ServiceName) -> ServiceRecord
         ports: PortSet::default(),
         identities: BTreeSet::new(),
         changed: context.revision,
+        failover: false,
     }
 }
 

@@ -27,7 +27,7 @@ impl Catalog {
         if let Some(vip) = self.vips.vip(name) {
             return Ok(vip);
         }
-        if let Some(cluster) = &name.cluster
+        if let Some(cluster) = name.pinned_cluster()
             && *cluster != self.require_facts()?.name
             && !self.links.contains_key(cluster)
         {

@@ -1,7 +1,7 @@
 //! Service and export commands.
 
 use causeway_model::{
-    ClusterLabels, ClusterName, ClusterSelector, PortSet, ServiceHandle, ServiceName,
+    ClusterLabels, ClusterName, ClusterSelector, PortSet, ServiceHandle, ServiceName, Since,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -24,6 +24,9 @@ pub struct DefineService {
     pub service: ServiceName,
     /// Its ports.
     pub ports: PortSet,
+    /// Whether its local name may lead to other clusters, with defaults 0.3.
+    #[serde(default, with = "Since::<5>")]
+    pub failover: bool,
 }
 
 /// Removes a service that is not exported, including all grants to serve it.

@@ -1,7 +1,7 @@
 //! Services and their exports.
 
 use crate::ExportTo;
-use causeway_model::{PortSet, Revision, ServiceHandle, ServiceName, SpiffeId};
+use causeway_model::{PortSet, Revision, ServiceHandle, ServiceName, Since, SpiffeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -16,6 +16,9 @@ pub struct ServiceRecord {
     pub identities: BTreeSet<SpiffeId>,
     /// The revision at which it last changed.
     pub changed: Revision,
+    /// Whether its local name may lead to other clusters, with defaults 0.3.
+    #[serde(default, with = "Since::<5>")]
+    pub failover: bool,
 }
 
 impl ServiceRecord {

@@ -155,7 +155,7 @@ pub(super) fn use_token_by(n: u64, workload: u64) -> UseToken {
 }
 
 pub(super) fn define(service: &str, text: &str) -> DefineService {
-    DefineService { service: parsed(service), ports: ports(text) }
+    DefineService { service: parsed(service), ports: ports(text), failover: false }
 }
 
 pub(super) fn declare(service: &str, text: &str) -> DeclarePorts {

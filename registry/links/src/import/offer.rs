@@ -71,6 +71,7 @@ impl<'a> ImportedOffer<'a> {
             evacuated: Default::default(),
             policy_digest: None,
             has_silent: false,
+            scope: Default::default(),
         }
     }
 }

@@ -28,6 +28,7 @@ fn offer(id: u32, at: &str, list: &[&str]) -> Offer {
         evacuated: Default::default(),
         policy_digest: None,
         has_silent: false,
+        scope: Default::default(),
     }
 }
 

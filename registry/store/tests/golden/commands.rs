@@ -310,7 +310,11 @@ pub(crate) fn later() -> Vec<(&'static str, Command)> {
         SetAccessPolicy { name: parsed("callers.shop"), policy }.into()
     };
     let ports = vec![parsed("22/opaque"), parsed("80/tcp")].try_into().unwrap();
-    let define = DefineService { service: parsed("payments.shop"), ports: crate::values::ports() };
+    let define = DefineService {
+        service: parsed("payments.shop"),
+        ports: crate::values::ports(),
+        failover: false,
+    };
     let changes = vec![
         ChangeIf { was: Precondition::Service(None), change: define.clone().into() },
         ChangeIf {

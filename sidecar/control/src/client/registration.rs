@@ -1,12 +1,14 @@
 //! The services that this workload registers with gateways. Pure.
 
 use causeway_model::{Health, MaybeKnown, ReasonCode, ServiceName};
-use causeway_wire::control::{ReportHealth, ServedService};
+use causeway_wire::control::{MAX_SERVED, ReportHealth, ServedService};
 
 /// The services that this workload currently serves.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct LocalRegistration {
     services: Vec<ServedService>,
+    /// Those that it has served before, the latest first.
+    pub(super) former: Vec<ServiceName>,
     draining: bool,
 }
 
@@ -23,7 +25,7 @@ pub(super) enum RegistrationUpdate {
 
 impl LocalRegistration {
     pub(super) fn new(services: Vec<ServedService>) -> Self {
-        Self { services, draining: false }
+        Self { services, former: Vec::new(), draining: false }
     }
 
     /// The services with their effective health.
@@ -38,6 +40,9 @@ impl LocalRegistration {
     /// Replaces the services. Returns whether anything changed.
     pub(super) fn serve(&mut self, services: Vec<ServedService>) -> bool {
         let changed = self.services != services;
+        self.former.splice(..0, self.services.iter().map(|served| served.name.clone()));
+        self.former.retain(|name| services.iter().all(|served| served.name != *name));
+        self.former.truncate(MAX_SERVED);
         self.services = services;
         changed
     }

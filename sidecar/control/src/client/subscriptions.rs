@@ -7,7 +7,7 @@ use crate::metrics::ClientMetrics;
 use crate::sync::send_if_changed;
 use causeway_model::{ClusterId, Locality, NodeId, ServiceName};
 use causeway_wire::control::MAX_SUBSCRIPTIONS;
-use causeway_wire::view::{MAX_ENDPOINTS, MAX_IDENTITIES, Offer, ServiceView};
+use causeway_wire::view::{MAX_ENDPOINTS, MAX_IDENTITIES, Offer, OfferScope, ServiceView};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -47,6 +47,8 @@ struct ServiceCacheEntries {
 #[derive(Debug)]
 struct ServiceCacheEntry {
     view: watch::Sender<CachedService>,
+    /// The part of it that the local name leads to.
+    local_view: watch::Sender<CachedService>,
     reports: ServiceReports,
     users: usize,
     idle_since: Instant,
@@ -80,6 +82,7 @@ impl ServiceCache {
             (
                 name,
                 ServiceCacheEntry {
+                    local_view: watch::Sender::new(Some(for_local_name(&view))),
                     view: watch::Sender::new(Some(view)),
                     reports,
                     users: 0,
@@ -115,7 +118,8 @@ impl ServiceCache {
         let entry = entries.by_name.entry(name.clone()).or_insert_with(ServiceCacheEntry::new);
         entry.users += 1;
         let first = entry.users == 1;
-        let receiver = entry.view.subscribe();
+        let receiver = entry.local_view.subscribe();
+        let all_offers = entry.view.subscribe();
         if first {
             entries.in_use += 1;
             let in_use = entries.in_use;
@@ -125,6 +129,7 @@ impl ServiceCache {
         ServiceSubscription {
             name: name.clone(),
             receiver,
+            all_offers,
             hold: SubscriptionHold::Attached(Arc::clone(self)),
         }
     }
@@ -246,6 +251,7 @@ impl ServiceCacheEntry {
     fn new() -> Self {
         Self {
             view: watch::Sender::new(None),
+            local_view: watch::Sender::new(None),
             reports: ServiceReports::default(),
             users: 0,
             idle_since: Instant::now(),
@@ -255,7 +261,9 @@ impl ServiceCacheEntry {
 
     /// Publishes the merged view. Returns whether it changed.
     fn publish(&self) -> bool {
-        send_if_changed(&self.view, self.reports.merged())
+        let merged = self.reports.merged();
+        send_if_changed(&self.local_view, merged.as_ref().map(for_local_name));
+        send_if_changed(&self.view, merged)
     }
 }
 
@@ -382,6 +390,15 @@ impl ServiceReports {
     }
 }
 
+fn for_local_name(view: &Arc<ServiceView>) -> Arc<ServiceView> {
+    let is_covered = |offer: &Offer| offer.scope != OfferScope::ClustersetName;
+    let mut local = Arc::clone(view);
+    if !view.offers.iter().all(is_covered) {
+        Arc::make_mut(&mut local).offers.retain(is_covered);
+    }
+    local
+}
+
 /// Whether a view has any port. Only such a view stays cached without updates, because an outdated
 /// one without ports would hide a service that has appeared since.
 fn is_offered(view: &ServiceView) -> bool {
@@ -408,6 +425,7 @@ fn is_within_limits(view: &ServiceView) -> bool {
 pub struct ServiceSubscription {
     name: ServiceName,
     receiver: watch::Receiver<CachedService>,
+    all_offers: watch::Receiver<CachedService>,
     hold: SubscriptionHold,
 }
 
@@ -422,7 +440,12 @@ enum SubscriptionHold {
 impl ServiceSubscription {
     fn detached(name: ServiceName) -> Self {
         let (sender, receiver) = watch::channel(None);
-        Self { name, receiver, hold: SubscriptionHold::Detached { _sender: sender } }
+        Self {
+            name,
+            all_offers: receiver.clone(),
+            receiver,
+            hold: SubscriptionHold::Detached { _sender: sender },
+        }
     }
 
     /// The current view of the service. `None` until a gateway responds, unless it was cached.
@@ -442,6 +465,11 @@ impl ServiceSubscription {
     /// subscription alive.
     pub fn receiver(&self) -> watch::Receiver<Option<Arc<ServiceView>>> {
         self.receiver.clone()
+    }
+
+    /// The same with the offers that the service's local name does not lead to.
+    pub fn all_offers(&self) -> watch::Receiver<Option<Arc<ServiceView>>> {
+        self.all_offers.clone()
     }
 }
 

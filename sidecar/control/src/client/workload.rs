@@ -31,6 +31,7 @@ impl LocalWorkload {
         let config = &joined.config;
         let template = Register {
             request: 0,
+            former: Vec::new(),
             services: Vec::new(),
             locality: config.locality.clone(),
             weight: config.weight.clamp(1, 1000),
@@ -63,6 +64,7 @@ impl LocalWorkload {
         Register {
             request,
             services: registration.services(),
+            former: registration.former.clone(),
             locality: self.known_locality(),
             ..self.template.clone()
         }

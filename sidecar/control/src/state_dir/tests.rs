@@ -82,6 +82,7 @@ fn known(ca: &ClusterCa) -> StateSnapshot {
         evacuated: Default::default(),
         policy_digest: None,
         has_silent: false,
+        scope: Default::default(),
     };
     let gateway = GatewayFacts {
         node: NodeId(u64::MAX - 1),

@@ -141,6 +141,7 @@ fn view(service: &str) -> ServiceView {
         evacuated: Default::default(),
         policy_digest: None,
         has_silent: false,
+        scope: Default::default(),
     };
     ServiceView { name: name(service), offers: vec![offer] }
 }

@@ -52,7 +52,8 @@ impl MeshNames for Table {
         if name.service.service().as_str() == "late" {
             return None;
         }
-        self.known.get(name).cloned()
+        let cluster = name.pinned_cluster().cloned();
+        self.known.get(&VipName { cluster, ..name.clone() }).cloned()
     }
 
     fn resolve(

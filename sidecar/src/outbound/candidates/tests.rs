@@ -41,6 +41,7 @@ fn offer(id: u32, place: &str, endpoints: Vec<EndpointView>) -> Offer {
         evacuated: Default::default(),
         policy_digest: None,
         has_silent: false,
+        scope: Default::default(),
     }
 }
 

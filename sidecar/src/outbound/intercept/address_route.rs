@@ -116,6 +116,7 @@ fn view_of(
         evacuated: Default::default(),
         policy_digest: None,
         has_silent: false,
+        scope: Default::default(),
     };
     Some(Arc::new(ServiceView { name: target.service.clone(), offers: vec![offer] }))
 }

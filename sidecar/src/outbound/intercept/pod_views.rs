@@ -160,6 +160,7 @@ mod tests {
                 evacuated: Default::default(),
                 policy_digest: None,
                 has_silent: false,
+                scope: Default::default(),
             };
             let handle = Some(causeway_model::ServiceHandle(7));
             let far = Offer { handle, ..own.clone() };

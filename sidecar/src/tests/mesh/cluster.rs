@@ -72,6 +72,7 @@ impl Cluster {
             evacuated: Default::default(),
             policy_digest: None,
             has_silent: false,
+            scope: Default::default(),
         }
     }
 

@@ -194,7 +194,14 @@ impl SimulatedSidecar {
         let services = self.health.borrow().iter().map(served).collect();
         let overlay = vec![self.network.address(self.instance.host)];
         stream
-            .send(Register { request: 1, services, locality: None, weight: 100, overlay })
+            .send(Register {
+                request: 1,
+                services,
+                locality: None,
+                weight: 100,
+                overlay,
+                former: Vec::new(),
+            })
             .await?;
         stream.send(Subscribe { services: self.uses.clone() }).await?;
         // The gateway then tells it if its own lease ends.

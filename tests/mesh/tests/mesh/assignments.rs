@@ -3,6 +3,8 @@
 use crate::admin;
 use crate::attestation::{apply_attestor, mount, now};
 use crate::kubernetes::{Kubernetes, claims};
+use crate::silence::deny_all;
+use crate::traffic::{echo, echoes, echoing, ended};
 use causeway_test_mesh::{Cluster, Mesh, SOON, Service, get, skip, wait_until};
 use serde_json::{Value, json};
 
@@ -82,4 +84,45 @@ fn a_workload_serves_what_a_controller_assigns_to_it() {
     iad.gateways[0].restart();
     iad.gateways[0].wait_ready();
     wait_until(SOON, "the service answers after a restart of the gateway", || says("new"));
+}
+
+#[test]
+fn an_open_call_outlasts_its_assignment_but_not_a_policy() {
+    if !admin::has_curl() {
+        return skip(
+            "assignments::an_open_call_outlasts_its_assignment_but_not_a_policy",
+            "there is no curl",
+        );
+    }
+    let mesh = Mesh::new("unassigned");
+    let mut iad = mesh.cluster("iad").start();
+    let kubernetes = Kubernetes::new("one");
+    apply_attestor(&mesh, &kubernetes);
+    let token = mount(&mesh, "pay", &kubernetes.sign(&claims("shop", "pay", "iad", now())));
+    let _pod = mesh.sidecar(&iad, "pay").service_account(&token).flag("--instance", "blue").start();
+    let client = mesh.sidecar(&iad, "web").listen("pay.shop:80").start();
+    let addr = client.addr("pay.shop:80");
+    let app = Service::echo();
+    let ports = json!([{ "port": "80/opaque", "target": app.addr().port() }]);
+    let pay = json!({ "service": "pay.shop", "ports": ports, "health": "healthy" });
+    let select = |revision: u64, services: Value| {
+        let body = json!({ "revision": revision, "instances": { "blue": services } });
+        assert_eq!(assign(&mesh, &iad, "PUT", &body).0, "200");
+    };
+    select(1, json!([pay]));
+    wait_until(SOON, "the first connection", || echoes(addr));
+    let open = echoing(addr);
+
+    select(2, json!([]));
+    wait_until(SOON, "new connections fail", || !echoes(addr));
+    iad.gateways[0].process.terminate(SOON);
+    iad.gateways[0].restart();
+    iad.gateways[0].wait_ready();
+    let restarted = std::time::Instant::now();
+    wait_until(SOON, "the port has long been removed", || {
+        echo(&open).unwrap();
+        restarted.elapsed().as_secs() >= 4
+    });
+    deny_all(&mesh);
+    println!("{:?}", ended(&open));
 }

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 const PAY: &str = "pay.shop:80";
 
-fn deny_all(mesh: &Mesh) {
+pub(crate) fn deny_all(mesh: &Mesh) {
     let file = mesh.path("policy.yaml");
     let policy = "{ apiVersion: causeway/v1, kind: AccessPolicy, metadata: { name: nobody.shop }, \
         spec: { service: pay.shop, rules: [{ action: deny }] } }";

@@ -98,7 +98,10 @@ fn describe(
 ) -> EvacuatedService {
     let node_local = place.is_node_local.then_some("may not leave the caller's node");
     let own_obstacle = node_local.or(obstacle(place.other_copy));
-    let own_note = own_obstacle.or(place.is_pinned.then_some(PINNED));
+    let local_name = place
+        .lacks_failover
+        .then_some("its local name stays in this cluster, because failover is not set");
+    let own_note = node_local.or(local_name).or(own_obstacle).or(place.is_pinned.then_some(PINNED));
     let mut moves = own_obstacle.is_none();
     let mut notes: Vec<String> = own_note.iter().map(ToString::to_string).collect();
     if moves {

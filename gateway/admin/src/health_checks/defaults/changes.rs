@@ -64,7 +64,30 @@ pub(super) const CHANGES: &[DefaultsChange] = &[
         // no gateway knows the timeouts of applications
         affected: None,
     },
+    DefaultsChange {
+        since: Defaults::V0_3,
+        name: "local names",
+        effect: "calls to a service of this cluster no longer go to another cluster's service of \
+            the same name, which may have other data",
+        preparation: "where the two are interchangeable, set `failover: true` in the Service \
+            document, or annotate the Kubernetes Service with causeway.mesh/failover=true",
+        affected: Some(services_that_are_also_imported),
+    },
 ];
+
+fn services_that_are_also_imported(state: &GatewayState) -> BTreeSet<String> {
+    let catalog = state.replica.catalog();
+    let is_imported = |name| {
+        catalog.links().any(|link| {
+            state.links.with_peer(link.peer.id, |peer| peer.imports.by_name(name).is_some())
+                == Some(true)
+        })
+    };
+    let own = catalog.services().filter(|service| !service.is_placeholder() && !service.failover);
+    own.filter(|service| is_imported(&service.name))
+        .map(|service| service.name.to_string())
+        .collect()
+}
 
 fn workloads_that_join_without_a_quorum(state: &GatewayState) -> BTreeSet<String> {
     let catalog = state.replica.catalog();

@@ -215,7 +215,7 @@ async fn a_catalog_change_causes_only_a_partial_scan() {
     let ports = vec!["80".parse().unwrap()].try_into().unwrap();
     iad.state
         .replica
-        .propose("test", DefineService { service: service.clone(), ports })
+        .propose("test", DefineService { service: service.clone(), ports, failover: false })
         .await
         .unwrap();
     let now = Instant::now();

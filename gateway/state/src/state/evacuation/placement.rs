@@ -7,7 +7,7 @@ use causeway_model::{
     ClusterId, ClusterName, EvacuationScope, Health, PortKey, ServiceName, VipName, WorkloadId,
 };
 use causeway_wire::evacuation::OtherCopy;
-use causeway_wire::view::Offer;
+use causeway_wire::view::{Offer, OfferScope};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Services read per hold of the locks.
@@ -28,6 +28,8 @@ pub struct ServicePlacement {
     pub missing_ports: BTreeSet<PortKey>,
     /// Whether a route or a name keeps some calls from using them.
     pub is_pinned: bool,
+    /// Whether calls to its local name would move if it allowed failover.
+    pub lacks_failover: bool,
     /// Whether the platform keeps calls on the caller's node.
     pub is_node_local: bool,
     /// The other evacuated places that get its calls, for lack of a better one.
@@ -89,7 +91,9 @@ pub(super) async fn locate_services(
             let pinned_name =
                 VipName { service: name.clone(), cluster: Some(scope.cluster.clone()) };
             place.is_pinned = !place.has_other_zone
-                && (pinned.contains(name) || catalog.vip(&pinned_name).is_some());
+                && (place.lacks_failover
+                    || pinned.contains(name)
+                    || catalog.vip(&pinned_name).is_some());
             place.is_node_local =
                 scope.cluster == views.replica.node.cluster().name && views.is_node_local(name);
             found.insert(name.clone(), place);
@@ -148,7 +152,9 @@ fn locate(
     let mut place = ServicePlacement::default();
     let mut others = Vec::new();
     let mut inside = AvoidanceRank { by_zone: true, by_cluster: true };
-    for offer in &merged.view.offers {
+    let offers = &merged.view.offers;
+    let evacuated = offers.iter().find(|offer| offer.cluster.name == scope.cluster);
+    for offer in offers.iter().filter(|offer| evacuated.is_none_or(|one| share_name(one, offer))) {
         let is_evacuated = offer.cluster.name == scope.cluster;
         for mut group in endpoint_groups(sources, &merged.view.name, offer) {
             let rank = AvoidanceRank::new(scope, offer, &group.zone);
@@ -174,6 +180,9 @@ fn locate(
     let has_others = !others.is_empty();
     others.retain(|other| other.group.healthy > 0);
     place.add_destinations(scope, &others, inside);
+    place.lacks_failover = !place.has_other_zone
+        && evacuated.is_some_and(|offer| offer.handle.is_none())
+        && offers.iter().any(|offer| offer.scope == OfferScope::ClustersetName);
     place.other_copy = match place.replacements {
         1.. => OtherCopy::Available,
         0 if !others.is_empty() => OtherCopy::Evacuated,
@@ -182,6 +191,11 @@ fn locate(
         0 => OtherCopy::NotMerged,
     };
     place
+}
+
+/// Whether some name leads to both, so that calls can move from one to the other.
+fn share_name(one: &Offer, other: &Offer) -> bool {
+    one.scope == other.scope || [one.scope, other.scope].contains(&OfferScope::AllNames)
 }
 
 impl ServicePlacement {

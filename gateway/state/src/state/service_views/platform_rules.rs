@@ -3,8 +3,9 @@
 //! Between two instances, the server enforces the client's egress rules. Hosts and other clusters
 //! do not know them, so they are left out of the client's view instead.
 
-use super::{EndpointAttributes, LocalEndpoint};
+use super::{EndpointAttributes, LocalEndpoint, name_scope};
 use crate::state::platform::PlatformTable;
+use causeway_catalog::Catalog;
 use causeway_inventory::{
     Inventory, LocalCandidate, NamedInstance, NetworkAccess, select_endpoints,
 };
@@ -118,7 +119,11 @@ impl<'a> PlatformRules<'a> {
     }
 
     /// Removes what the client may not call in other clusters.
-    pub(super) fn restrict_remote(&mut self, view: &mut ServiceView) {
+    pub(super) fn restrict_remote(&mut self, catalog: &Catalog, view: &mut ServiceView) {
+        let is_on_platform = self.inventory.service(self.name).is_some();
+        for offer in view.offers.iter_mut().filter(|offer| offer.handle.is_some()) {
+            offer.scope = name_scope::of_import(catalog, self.name, is_on_platform);
+        }
         let Some(allowed) = self.egress.map(NetworkAccess::to_remote) else { return };
         for offer in view.offers.iter_mut().filter(|offer| offer.handle.is_some()) {
             let (open, closed): (Vec<_>, Vec<_>) =

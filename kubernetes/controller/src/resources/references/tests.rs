@@ -145,6 +145,7 @@ fn requests_fail_without_a_usable_backend_or_filter() {
 #[test]
 fn a_section_name_selects_one_port() {
     let service = DeclaredService {
+        failover: false,
         is_meshed: false,
         ports: Vec::new(),
         port_names: [("admin".to_owned(), 81), ("http".to_owned(), 80)].into(),

@@ -28,6 +28,7 @@ pub(super) fn view(service: &str, healthy: u32) -> ServiceView {
         evacuated: Default::default(),
         policy_digest: None,
         has_silent: false,
+        scope: Default::default(),
     };
     ServiceView { name: name(service), offers: vec![offer] }
 }

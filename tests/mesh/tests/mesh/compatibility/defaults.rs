@@ -82,3 +82,15 @@ fn an_old_sidecar_opens_no_further_service_through_a_gateway_that_returns_alone(
     iad.gateways[1].restart();
     wait_until(2 * SOON, "the service opens with the quorum", is_served);
 }
+
+#[test]
+fn an_old_sidecar_calls_an_unexported_service_with_the_new_defaults() {
+    let Some(Releases { old, new }) = Releases::find("local-name") else { return };
+    let iad = new.mesh.cluster("iad").flag("--defaults", "0.3").start();
+    let app = Service::http("pay");
+    let _pay = new.mesh.sidecar(&iad, "pay").serve("pay.shop:80/http", app.addr()).start();
+    let token = cli(&new.mesh, "iad", "token create --account web");
+    let web = old.mesh.sidecar(&iad, "web").token(token.trim()).listen("pay.shop:80").start();
+    let is_served = || get(web.addr("pay.shop:80"), "/").is_ok_and(|answer| answer.status == 200);
+    wait_until(SOON, "the first call", is_served);
+}

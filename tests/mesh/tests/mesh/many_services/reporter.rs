@@ -104,7 +104,14 @@ fn registration(services: Vec<ServiceName>) -> Register {
         health: Health::Healthy,
     });
     let services = served.collect();
-    Register { request: 2, services, locality: None, weight: 100, overlay: Vec::new() }
+    Register {
+        request: 2,
+        services,
+        locality: None,
+        weight: 100,
+        overlay: Vec::new(),
+        former: Vec::new(),
+    }
 }
 
 async fn probe(ip: IpAddr, gateway: SocketAddr, cluster: ClusterId, attached: Attached) {

@@ -81,7 +81,11 @@ impl Site {
 
     pub(super) fn export(&mut self, number: u64, to: ExportTo) {
         let service = facts::service(number);
-        self.apply(DefineService { service: service.clone(), ports: facts::ports() });
+        self.apply(DefineService {
+            service: service.clone(),
+            ports: facts::ports(),
+            failover: false,
+        });
         self.apply(Export { service, handle: facts::handle(self.index, number), to });
     }
 
