@@ -30,6 +30,7 @@ mod links;
 mod lost_workloads;
 mod metrics;
 mod missed_policies;
+mod name_scope;
 mod offered_ports;
 mod own_status;
 mod platform;

@@ -175,9 +175,14 @@ fn serialized_fields(version: u16) -> BTreeSet<String> {
     for module in trees.flat_map(|tree| tree.0.into_values()) {
         let is_route = relative(&module.file).starts_with("proto/model/src/route");
         for item in &module.items {
-            // StoredPolicy is the binary form of this one
-            let is_json = is_route
-                || matches!(item, syn::Item::Struct(found) if found.ident == "AccessPolicyFields");
+            // StoredPolicy is the binary form of the first
+            let json_types = ["AccessPolicyFields", "BackendEntry"];
+            let is_json = match item {
+                syn::Item::Struct(found) if json_types.iter().any(|name| found.ident == name) => {
+                    true
+                }
+                _ => is_route,
+            };
             let encoding = if is_json { FieldEncoding::Json } else { FieldEncoding::Bincode };
             lines.extend(field_layouts(item, encoding, version));
         }

@@ -4,7 +4,7 @@
 
 use super::assignments::AssignmentTable;
 use super::ingresses::IngressTable;
-use super::service_views::name_scope::may_fail_over;
+use super::name_scope::may_fail_over;
 use super::{ChangeFeed, ClusterReplica, LinkTable, LiveWorkloads, StateChange};
 use causeway_inventory::{Inventory, InventoryChange, MeshOffers, WorkloadAddresses};
 use causeway_model::ServiceName;

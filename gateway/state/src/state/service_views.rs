@@ -4,7 +4,6 @@
 
 mod candidate_cache;
 mod evacuated_subset;
-pub(super) mod name_scope;
 mod platform_answers;
 mod platform_rules;
 mod scan;
@@ -14,7 +13,9 @@ pub use platform_answers::PlatformView;
 use super::access::policy_digest;
 use super::assessments::EvacuationAssessments;
 use super::links::LinkedClusterMap;
-use super::{ClusterReplica, LinkTable, LiveWorkloads, PlatformMirror, names_from, offered_ports};
+use super::{
+    ClusterReplica, LinkTable, LiveWorkloads, PlatformMirror, name_scope, names_from, offered_ports,
+};
 use candidate_cache::{CandidateCache, CandidateKey, ServiceCandidates, SourceVersions};
 use causeway_catalog::{Catalog, ExportRecord, LinkRecord, MergeRule};
 use causeway_links::{MergedOffers, PeerImports, PeerOffer, SkippedExport, merge_by_link_order};

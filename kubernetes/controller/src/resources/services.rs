@@ -33,7 +33,8 @@ impl ResourceReconciler {
                 spec["failover"] = true.into();
             }
             let known = self.objects.get(&id).map(|stored| &stored.object.data["spec"]);
-            let is_wanted = known.is_some() || service.unavailable_reason.is_none();
+            let is_wanted =
+                known.is_some() || service.failover || service.unavailable_reason.is_none();
             if is_wanted && !service.ports.is_empty() && known != Some(&spec) {
                 let object =
                     DynamicObject::new(&key.name, &SERVICE.resource()).within(&key.namespace);

@@ -141,7 +141,9 @@ fn the_clusterset_name_covers_exactly_what_is_exported() {
     assert_ne!(proxy.vip("db.shop.svc.clusterset.local."), proxy.vip("db.shop.mesh."));
     let addr = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let listener = json!({ "listen": addr.port(), "service": "db.shop", "port": 5432 });
-    let body = json!({ "revision": 1, "instances": { "proxy": [] }, "listeners": { "proxy": [listener] } });
+    let body = json!({
+        "revision": 1, "instances": { "proxy": [] }, "listeners": { "proxy": [listener] }
+    });
     admin::admin_request(&test.mesh, "iad", &test.iad, "PUT", "/v1/assignments", &body);
     let before = test.local.taken();
     wait_until(SOON, "the exported database answers", || echoes(addr));
@@ -153,12 +155,14 @@ fn the_clusterset_name_covers_exactly_what_is_exported() {
 
 #[test]
 fn with_older_defaults_check_and_diagnose_name_the_service() {
-    let mut test = TwoDatabases::start("implicit-failover", "0.2");
+    let mut test = TwoDatabases::start("same-name", "0.2");
     let check = test.output("check");
     assert!(check.contains("local names would affect db.shop"), "{check}");
     test.local_sidecar.process.terminate(SOON);
     let is_reported = || test.output("diagnose -o json").contains("implicit-failover");
     wait_until(SOON, "it is reported", || test.write() && is_reported());
     test.set_failover(true);
-    assert!(!is_reported() && !test.output("check").contains("would affect db.shop"));
+    wait_until(SOON, "neither names it", || {
+        test.write() && !is_reported() && !test.output("check").contains("would affect db.shop")
+    });
 }

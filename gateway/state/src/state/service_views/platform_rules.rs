@@ -3,7 +3,8 @@
 //! Between two instances, the server enforces the client's egress rules. Hosts and other clusters
 //! do not know them, so they are left out of the client's view instead.
 
-use super::{EndpointAttributes, LocalEndpoint, name_scope};
+use super::{EndpointAttributes, LocalEndpoint};
+use crate::state::name_scope;
 use crate::state::platform::PlatformTable;
 use causeway_catalog::Catalog;
 use causeway_inventory::{

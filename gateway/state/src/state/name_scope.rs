@@ -8,7 +8,7 @@ use causeway_model::{Defaults, ServiceName};
 use causeway_wire::view::OfferScope;
 
 /// Whether the local name of a service that this cluster has may lead to other clusters.
-pub(in crate::state) fn may_fail_over(catalog: &Catalog, name: &ServiceName) -> bool {
+pub(super) fn may_fail_over(catalog: &Catalog, name: &ServiceName) -> bool {
     catalog.defaults() < Defaults::V0_3
         || catalog.service(name).is_some_and(|service| service.failover)
 }
