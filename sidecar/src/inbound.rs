@@ -394,7 +394,7 @@ async fn relay_connection(
     idle: Duration,
 ) -> RelayEnd {
     if let Some(decision) = would_refuse {
-        match Box::pin(record_dry_run_on_data(tcp, stream, &decision, access, idle)).await {
+        match Box::pin(record_dry_run_on_data(tcp, stream, &decision, access, peer, idle)).await {
             Ok(data) => prelude = data,
             Err(end) => return end,
         }

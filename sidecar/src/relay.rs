@@ -30,6 +30,7 @@ use crate::quic_stream::{
 use crate::wake_filter::poll_when_woken;
 use abandoned::wait_abandoned;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use causeway_runtime::memory;
 use causeway_runtime::tcp::try_read_draining;
 use causeway_transport::{DataSendStream, StreamId};
 use causeway_wire::CloseCode;
@@ -407,6 +408,10 @@ impl<'a> FromPeerCopier<'a> {
 
     fn add(&mut self, chunks: Vec<Bytes>) {
         self.count += total_len(&chunks);
+        if memory::is_short() {
+            // a chunk keeps its whole batch of packets allocated
+            return self.chunks.push(chunks.concat().into());
+        }
         self.chunks.extend(chunks);
     }
 

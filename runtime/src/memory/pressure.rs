@@ -7,10 +7,11 @@ use tokio::sync::Mutex;
 use tokio::time::sleep;
 
 const SHORT_PERCENT: u64 = 50;
+const CRITICAL_PERCENT: u64 = 70;
 /// The rest of the limit is for the kernel, the code, and work that has begun.
 const FULL_PERCENT: u64 = 85;
 /// A process with less of the limit cannot relieve a group that others fill.
-const RESPONSIBLE_PERCENT: u64 = 33;
+const RESPONSIBLE_PERCENT: u64 = 15;
 /// How long a reading is valid, and the time for one waiter to allocate before the next continues.
 const ADMISSION_INTERVAL: Duration = Duration::from_millis(5);
 const FULL_CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -23,6 +24,11 @@ thread_local! {
 /// Whether half of the memory limit is in use.
 pub fn is_short() -> bool {
     cgroup::limit().is_some_and(|limit| used_percent(limit) >= SHORT_PERCENT)
+}
+
+/// Whether the streams that have begun could fill the rest of the limit.
+pub fn is_critical() -> bool {
+    cgroup::limit().is_some_and(|limit| used_percent(limit) >= CRITICAL_PERCENT)
 }
 
 /// Waits while the process is close to its memory limit.

@@ -1,8 +1,9 @@
 //! Dry-run refusals of opaque connections.
 
 use crate::access_log::{AccessLogEntry, DryRunDenial};
+use crate::peer::StreamPeer;
 use crate::quic_stream::{RelayEnd, RelayStream};
-use crate::relay::{FirstSender, RelayPrelude, reset_tcp, wait_first_sender};
+use crate::relay::{FirstSender, RelayContext, RelayPrelude, reset_tcp, wait_first_sender};
 use causeway_wire::CloseCode;
 use std::time::Duration;
 use tokio::net::TcpStream;
@@ -14,10 +15,12 @@ pub(super) async fn record_dry_run_on_data(
     stream: &mut RelayStream,
     decision: &DryRunDenial,
     access: &mut AccessLogEntry,
+    peer: &StreamPeer,
     idle: Duration,
 ) -> Result<Option<Box<RelayPrelude>>, RelayEnd> {
     let mut byte = [0];
-    let first = wait_first_sender(tcp.peek(&mut byte), stream, &access.meter, idle).await;
+    let context = RelayContext { meter: &access.meter, readers: peer.readers() };
+    let first = wait_first_sender(tcp, tcp.peek(&mut byte), stream, context, idle).await;
     let data = match &first {
         FirstSender::Tcp(count) => *count > 0,
         FirstSender::Stream(Ok(None)) => !stream.is_abandoned().await,

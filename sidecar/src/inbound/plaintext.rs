@@ -302,7 +302,9 @@ impl PlaintextCall {
             biased;
             protocol = sniff(tcp) => protocol.map(|protocol| protocol == DetectedProtocol::Http),
             peeked = application.peek(&mut first) => peeked.map(|_| false),
-            () = access.meter.idle(self.idle_timeout()) => Err(io::ErrorKind::TimedOut.into()),
+            () = wait_plain_idle(application, tcp, &access.meter, self.idle_timeout()) => {
+                Err(io::ErrorKind::TimedOut.into())
+            }
         };
         is_request.map_err(|error| StreamRefusal::new(CloseCode::TcpReset, &error))
     }

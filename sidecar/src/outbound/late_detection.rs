@@ -7,7 +7,7 @@ use super::{OpenConnection, RemainingWork};
 use crate::access_log::AccessLogEntry;
 use crate::first_bytes::{DetectedProtocol, sniff};
 use crate::load_balancing::{DETECTION_TIMEOUT, PortBalancer};
-use crate::relay::{FirstSender, RelayPrelude, reset_tcp, wait_first_sender};
+use crate::relay::{FirstSender, RelayContext, RelayPrelude, reset_tcp, wait_first_sender};
 use bytes::Bytes;
 use causeway_wire::CloseCode;
 use std::pin::Pin;
@@ -60,7 +60,8 @@ pub(super) async fn wait_for_first_bytes(
     let set_timeout = |balancer: Option<Arc<PortBalancer>>, detection_timeout| {
         balancer.iter().for_each(|balancer| balancer.set_detection_timeout(detection_timeout))
     };
-    let mut first = wait_first_sender(sniff(tcp), &mut open.stream, &access.meter, idle).await;
+    let context = RelayContext { meter: &access.meter, readers: open.lease.peer().readers() };
+    let mut first = wait_first_sender(tcp, sniff(tcp), &mut open.stream, context, idle).await;
     // an HTTP/2 server may send its settings before the client's preface
     if matches!(&first, FirstSender::Stream(Ok(Some(chunks))) if is_http2_settings(chunks))
         && let Ok(Ok(DetectedProtocol::Http)) = timeout(LATE_REQUEST_TIMEOUT, sniff(tcp)).await

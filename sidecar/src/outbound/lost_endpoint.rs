@@ -6,8 +6,8 @@ use crate::names::ServiceWatch;
 use crate::outbound::OutboundRoute;
 use crate::outbound::candidates::CandidateSelector;
 use crate::peer::{PeerConnection, StreamPeer};
-use causeway_model::PortKey;
-use causeway_wire::view::ServiceView;
+use causeway_model::{Health, PortKey};
+use causeway_wire::view::{Offer, ServiceView};
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,15 +37,22 @@ async fn follow_view(
         let offers = view.offers.iter().filter(|offer| offer.cluster.id == peer.cluster);
         offers.flat_map(|offer| &offer.endpoints).any(|one| one.instance == peer.instance)
     };
+    // a linked cluster's count arrives apart from its list, and may still include the peer
+    let has_other = |offer: &Offer| {
+        CandidateSelector::offer_has_healthy(offer, port)
+            && (offer.cluster.id != peer.cluster
+                || offer.healthy > 1
+                || offer.endpoints.iter().any(|one| one.health == Health::Healthy))
+    };
     let is_replaced =
-        |view: &Arc<ServiceView>| !is_listed(view) && CandidateSelector::has_healthy(view, port);
+        |view: &Arc<ServiceView>| !is_listed(view) && view.offers.iter().any(has_other);
     if !view.borrow_and_update().as_ref().is_some_and(is_listed) {
         // A gateway has picked it. Its loss changes at least the number of endpoints.
         view.changed().await?;
     }
     loop {
         view.wait_for(|view| view.as_ref().is_some_and(is_replaced)).await?;
-        if !peer.responds().await {
+        if !peer.responds().await && view.borrow().as_ref().is_some_and(is_replaced) {
             tracing::debug!("the endpoint has lost its lease and does not respond");
             return Ok(());
         }

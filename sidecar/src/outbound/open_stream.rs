@@ -145,9 +145,14 @@ impl StreamConnector {
                     .connect(peer_access, opener.early_use(), &attempt, tried, route, access)
                     .await?;
                 if dials {
-                    self.silent.on_dialed(&mut attempt);
+                    self.silent.extend_deadline(&mut attempt);
                 }
-                self.open_stream(opener, &peer, &attempt, tried, route, access).await
+                let opened = self.open_stream(opener, &peer, &attempt, tried, route, access).await;
+                if opened.is_err() && peer.sidecar().is_some_and(|peer| peer.was_silent()) {
+                    self.silent.extend_deadline(&mut attempt);
+                    round.deadline = attempt.deadline;
+                }
+                opened
             });
             match opened.await {
                 Ok(opened) => return Ok(opened),

@@ -109,8 +109,8 @@ impl SilentEndpoints {
         true
     }
 
-    /// Gives an endpoint time to reply, if it has returned just before the deadline.
-    pub(super) fn on_dialed(&self, attempt: &mut EndpointAttempt) {
+    /// Gives an endpoint time to reply, if a silence has used up the timeout.
+    pub(super) fn extend_deadline(&self, attempt: &mut EndpointAttempt) {
         if self.is_enabled() {
             let least = attempt.timeout.min(attempt.limit);
             attempt.deadline = attempt.deadline.max(Instant::now() + least);

@@ -1,9 +1,11 @@
 //! Waits for the first data on a connection, from either side.
 
-use crate::access_log::ByteMeter;
+use super::RelayContext;
+use super::idle::wait_idle;
 use crate::quic_stream::{ChunksResult, RelayEnd, RelayStream, read_ready};
 use std::io;
 use std::time::Duration;
+use tokio::net::TcpStream;
 
 /// Which side sent first.
 pub(crate) enum FirstSender<T> {
@@ -17,11 +19,13 @@ pub(crate) enum FirstSender<T> {
 
 /// Waits up to `idle` (zero disables it) for data on `stream`, or for `tcp_data` to resolve.
 pub(crate) async fn wait_first_sender<T>(
+    tcp: &TcpStream,
     tcp_data: impl Future<Output = io::Result<T>>,
     stream: &mut RelayStream,
-    meter: &ByteMeter,
+    context: RelayContext<'_>,
     idle: Duration,
 ) -> FirstSender<T> {
+    let id = stream.halves().0.id();
     tokio::select! {
         // stream data must reach the TCP side even if both send at once
         biased;
@@ -29,6 +33,6 @@ pub(crate) async fn wait_first_sender<T>(
         tcp_data = tcp_data => tcp_data.map_or(
             FirstSender::Neither(RelayEnd::TcpReset), FirstSender::Tcp
         ),
-        () = meter.idle(idle) => FirstSender::Neither(RelayEnd::Idle),
+        () = wait_idle(tcp, id, context, idle) => FirstSender::Neither(RelayEnd::Idle),
     }
 }

@@ -4,6 +4,7 @@ use super::RelayContext;
 use crate::access_log::ByteMeter;
 use crate::host_ports::sock_diag::has_keepalive_timer;
 use causeway_capture::original_destination;
+use causeway_model::Backoff;
 use causeway_transport::StreamId;
 use socket2::{SockRef, TcpKeepalive};
 use std::future::pending;
@@ -36,14 +37,20 @@ async fn wait_idle_on_both_sides(
 ) {
     let Some(readers) = readers else { return meter.idle(limit).await };
     let flow_control = readers.flow_control();
-    while !detect_keepalives(application, meter).await {
-        meter.idle(limit).await;
-        let before = meter.bytes();
-        let is_kept = sends_keepalives(application)
-            || flow_control.peer_has_keepalives(stream).await && enable_keepalives(application);
-        if !is_kept && meter.bytes() == before {
-            return;
+    let idle = async {
+        loop {
+            meter.idle(limit).await;
+            let before = meter.bytes();
+            let is_kept =
+                flow_control.peer_has_keepalives(stream).await && enable_keepalives(application);
+            if !is_kept && meter.bytes() == before {
+                return;
+            }
         }
+    };
+    tokio::select! {
+        () = wait_keepalives(application, limit) => {}
+        () = idle => return,
     }
     let _confirmed = flow_control.confirm_keepalives(stream);
     pending().await
@@ -57,10 +64,14 @@ pub(crate) async fn wait_plain_idle(
     limit: Duration,
 ) {
     sleep(FIRST_CHECK).await;
-    if detect_keepalives(application, meter).await && enable_keepalives(other) {
-        return pending().await;
+    let kept = async {
+        wait_keepalives(application, limit).await;
+        enable_keepalives(other)
+    };
+    tokio::select! {
+        true = kept => pending().await,
+        () = meter.idle(limit) => {}
     }
-    meter.idle(limit).await;
 }
 
 /// Notices a dead host in place of the application, whose keepalives do not reach it.
@@ -68,17 +79,13 @@ fn enable_keepalives(tcp: &TcpStream) -> bool {
     SockRef::from(tcp).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE_TIME)).is_ok()
 }
 
-/// Data in flight hides the keepalive timer, so a negative result needs a quiet connection.
-async fn detect_keepalives(application: &TcpStream, meter: &ByteMeter) -> bool {
-    if sends_keepalives(application) {
-        return true;
-    }
-    loop {
-        let before = meter.bytes();
-        sleep(FIRST_CHECK).await;
-        if meter.bytes() == before {
-            return sends_keepalives(application);
-        }
+/// Keeps looking, because data in flight hides keepalives, and they can be turned on at any time.
+async fn wait_keepalives(application: &TcpStream, limit: Duration) {
+    let longest = if limit.is_zero() { Duration::MAX } else { limit / 4 };
+    let mut checks = 0;
+    while !sends_keepalives(application) {
+        sleep(Backoff::new(FIRST_CHECK, longest).delay_after(checks)).await;
+        checks = checks.saturating_add(1);
     }
 }
 

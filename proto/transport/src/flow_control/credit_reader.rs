@@ -2,6 +2,7 @@
 
 use super::budget::WindowReservation;
 use super::{FREE_STRIPES, FlowControl};
+use causeway_runtime::memory;
 use causeway_wire::data::{INITIAL_CREDIT, StreamCredit};
 use quinn::StreamId;
 use std::sync::Arc;
@@ -10,6 +11,8 @@ use std::time::{Duration, Instant};
 
 /// Every stream has this window, without a budget.
 const MIN_WINDOW: u64 = 16 << 10;
+/// A slow reader has only this near the memory limit.
+const CRITICAL_WINDOW: u64 = 4 << 10;
 /// The window is what was read in about this many round trips, or in the shortest period.
 const ROUND_TRIPS: u32 = 6;
 const MIN_PERIOD: Duration = Duration::from_millis(20);
@@ -108,6 +111,7 @@ impl CreditReader {
     fn grant(&mut self, offset: u64, now: Instant) {
         let flow_control = &self.flow_control;
         let period = MIN_PERIOD.max(flow_control.connection.rtt() * ROUND_TRIPS);
+        let is_critical = memory::is_critical();
         let state = &mut *flow_control.lock();
         let streams = state.granted.len().max(1) as u64;
         let credit = state.granted.entry(self.stream).or_insert_with(|| GrantedCredit {
@@ -127,11 +131,14 @@ impl CreditReader {
         let share = reservation.fair_share().min(proven).max(reservation.restricted_share());
         let most = flow_control.stream_window.max(FREE_STRIPES * flow_control.stripe_size);
         let steady = (self.sustained / 2).min(MAX_STEADY_WINDOW).min(MAX_STEADY_WINDOWS / streams);
-        let window = self.recent.max(steady).clamp(MIN_WINDOW, MIN_WINDOW + share).min(most);
+        let mut window = self.recent.max(steady).clamp(MIN_WINDOW, MIN_WINDOW + share).min(most);
+        if is_critical {
+            window = window.min(CRITICAL_WINDOW + proven / 4);
+        }
         self.next_grant = offset + window / if elapsed > period { 2 } else { 4 };
         credit.reserved_until = credit.reserved_until.max(offset + window);
         state.granted_bytes -= reservation.bytes();
-        reservation.set(credit.reserved_until - offset - MIN_WINDOW);
+        reservation.set(credit.reserved_until.saturating_sub(offset + MIN_WINDOW));
         state.granted_bytes += reservation.bytes();
 
         let limit = if window == most { UNLIMITED } else { credit.reserved_until };

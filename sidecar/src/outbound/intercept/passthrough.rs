@@ -75,7 +75,9 @@ impl OutsideConnection {
         let idle = admission.limits.idle_timeout.get();
         let inspected = tokio::select! {
             inspected = Box::pin(call.inspect(tcp, &upstream)) => inspected.map(|()| None),
-            () = access.meter.idle(idle) => Ok(Some(RelayEnd::Idle.reason())),
+            () = wait_plain_idle(tcp, &upstream, &access.meter, idle) => {
+                Ok(Some(RelayEnd::Idle.reason()))
+            }
             () = admission.force_close.cancelled() => Ok(Some(ReasonCode::CutShort)),
         };
         // The lookups of a dry run must not delay the connection, so they delay its count.

@@ -104,6 +104,37 @@ fn a_paused_only_endpoint_runs_each_request_once() {
 }
 
 #[test]
+fn an_accepted_get_waits_for_the_only_endpoint_in_another_cluster() {
+    let mesh = Mesh::new("silence-remote");
+    let (iad, phx) = mesh.pair(1);
+    let (arrived_tx, arrived_rx) = sync_channel(8);
+    let slow = Service::tcp(move |mut tcp| {
+        tcp.read_exact(&mut [0])?;
+        arrived_tx.send(tcp).unwrap();
+        Ok(())
+    });
+    let pay = mesh.sidecar(&phx, "pay").serve("pay.shop:80/http", slow.addr()).start();
+    mesh.ok(&["export", "pay.shop", "--context", "phx"]);
+    mesh.wait_offer("iad", "pay.shop", "phx", 1);
+    let web = mesh.sidecar(&iad, "web").listen(PAY).start();
+    let mut client = TcpStream::connect(web.addr(PAY)).unwrap();
+    client.write_all(b"GET / HTTP/1.1\r\nHost: pay\r\n\r\n").unwrap();
+    let mut unanswered = arrived_rx.recv_timeout(SOON).unwrap();
+    let mut status = |timeout| {
+        let mut line = [0; 12];
+        client.set_read_timeout(Some(timeout)).unwrap();
+        client.read_exact(&mut line).ok().map(|()| line)
+    };
+
+    assert_eq!(status(Duration::from_secs(1)), None);
+    pay.process.signal(Signal::STOP);
+    assert_eq!(status(Duration::from_secs(6)), None);
+    pay.process.signal(Signal::CONT);
+    unanswered.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").unwrap();
+    assert_eq!(status(SOON), Some(*b"HTTP/1.1 204"));
+}
+
+#[test]
 fn a_first_call_waits_for_a_paused_endpoint() {
     let mesh = Mesh::new("silence-first");
     let iad = mesh.cluster("iad").flag("--defaults", "0.3").start();

@@ -21,7 +21,6 @@ fn only_a_connection_without_keepalives_times_out() {
 
     let by_client = std::net::TcpStream::connect(web.addr("db.shop:1")).unwrap();
     SockRef::from(&by_client).set_keepalive(true).unwrap();
-    echo(&by_client).unwrap();
     let by_server = echoing(web.addr("db.shop:2"));
     for _ in 0..2 {
         println!("{:?}", ended(&echoing(web.addr("db.shop:1"))));
