@@ -5,9 +5,9 @@
 
 use super::attempts::EndpointAttempt;
 use super::error::{OpenAttemptError, unresponsive};
-use super::lost_endpoint::wait_lost;
+use super::lost_endpoint::{has_other_endpoint, wait_lost};
 use super::silent_endpoints::SilentEndpoints;
-use crate::peer::StreamPeer;
+use crate::peer::{PeerConnection, StreamPeer};
 use crate::routing::OutboundRoute;
 use std::future::pending;
 
@@ -28,7 +28,7 @@ impl PendingAttempt<'_> {
         let Some(sidecar) = self.peer.sidecar() else { return pending().await };
         sidecar.wait_suspect().await;
         let silent = self.silent.filter(|silent| self.changes_state || silent.is_enabled());
-        if self.attempt.may_abandon && (silent.is_none() || self.has_other_endpoint()) {
+        if self.attempt.may_abandon && (silent.is_none() || self.has_alternative(sidecar)) {
             return unresponsive(sidecar);
         }
         let Some(silent) = silent else { return pending().await };
@@ -43,11 +43,8 @@ impl PendingAttempt<'_> {
         unresponsive(sidecar)
     }
 
-    /// A view may list fewer endpoints than a gateway can pick.
-    fn has_other_endpoint(&self) -> bool {
+    fn has_alternative(&self, peer: &PeerConnection) -> bool {
         let view = self.route.view.borrow();
-        let mut offers = view.iter().flat_map(|view| &view.offers);
-        !self.attempt.is_only_choice
-            || offers.any(|offer| offer.total as usize > offer.endpoints.len().max(1))
+        view.as_ref().is_some_and(|view| has_other_endpoint(view, self.route.port, peer))
     }
 }

@@ -7,7 +7,7 @@ use crate::outbound::OutboundRoute;
 use crate::outbound::candidates::CandidateSelector;
 use crate::peer::{PeerConnection, StreamPeer};
 use causeway_model::{Health, PortKey};
-use causeway_wire::view::{Offer, ServiceView};
+use causeway_wire::view::{EndpointView, ServiceView};
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,6 +28,19 @@ pub(super) async fn wait_lost(peer: &StreamPeer, route: &OutboundRoute) {
     }
 }
 
+/// Whether `view` has a healthy endpoint besides `peer`.
+pub(super) fn has_other_endpoint(view: &ServiceView, port: PortKey, peer: &PeerConnection) -> bool {
+    let is_other =
+        |one: &EndpointView| one.health == Health::Healthy && one.instance != peer.instance;
+    view.offers.iter().filter(|offer| CandidateSelector::offer_has_healthy(offer, port)).any(
+        |offer| {
+            // a linked cluster's count arrives apart from its list, and may still include the peer
+            let has_unlisted = offer.handle.is_some() && offer.healthy > 1;
+            offer.cluster.id != peer.cluster || has_unlisted || offer.endpoints.iter().any(is_other)
+        },
+    )
+}
+
 async fn follow_view(
     peer: &PeerConnection,
     mut view: ServiceWatch,
@@ -37,15 +50,8 @@ async fn follow_view(
         let offers = view.offers.iter().filter(|offer| offer.cluster.id == peer.cluster);
         offers.flat_map(|offer| &offer.endpoints).any(|one| one.instance == peer.instance)
     };
-    // a linked cluster's count arrives apart from its list, and may still include the peer
-    let has_other = |offer: &Offer| {
-        CandidateSelector::offer_has_healthy(offer, port)
-            && (offer.cluster.id != peer.cluster
-                || offer.healthy > 1
-                || offer.endpoints.iter().any(|one| one.health == Health::Healthy))
-    };
     let is_replaced =
-        |view: &Arc<ServiceView>| !is_listed(view) && view.offers.iter().any(has_other);
+        |view: &Arc<ServiceView>| !is_listed(view) && has_other_endpoint(view, port, peer);
     if !view.borrow_and_update().as_ref().is_some_and(is_listed) {
         // A gateway has picked it. Its loss changes at least the number of endpoints.
         view.changed().await?;
