@@ -4,6 +4,7 @@
 //! in a cluster that has the service, and the clusterset name covers what is exported.
 
 use causeway_catalog::Catalog;
+use causeway_model::inventory::PlatformService;
 use causeway_model::{Defaults, ServiceName};
 use causeway_wire::view::OfferScope;
 
@@ -20,10 +21,17 @@ pub(super) fn of_own_offer(catalog: &Catalog, name: &ServiceName) -> OfferScope 
     OfferScope::LocalName
 }
 
-/// `is_on_platform` covers a Kubernetes Service that is exported before it has joined the mesh.
-pub(super) fn of_import(catalog: &Catalog, name: &ServiceName, is_on_platform: bool) -> OfferScope {
-    let exists_here =
-        catalog.service(name).is_some_and(|service| is_on_platform || !service.is_placeholder());
+/// The `platform` knows a new service before the registry does.
+pub(super) fn of_import(
+    catalog: &Catalog,
+    name: &ServiceName,
+    platform: Option<&PlatformService>,
+) -> OfferScope {
+    let exists_here = match catalog.service(name) {
+        Some(service) => platform.is_some() || !service.is_placeholder(),
+        // endpoints outside the mesh may be the proxies of this import
+        None => platform.is_some_and(|service| service.meshed || !service.has_endpoints),
+    };
     if exists_here && !may_fail_over(catalog, name) {
         return OfferScope::ClustersetName;
     }

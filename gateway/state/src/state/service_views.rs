@@ -393,7 +393,7 @@ fn peer_offer(
         evacuated,
         policy_digest: peer.endpoints.policy_digest(import.handle()),
         has_silent: stale.is_none() && peer.endpoints.has_silent(import.handle()),
-        scope: name_scope::of_import(catalog, name, false),
+        scope: name_scope::of_import(catalog, name, None),
         ..import.offer(stale, &endpoints)
     };
     let may_merge = match &link.merge_namespaces {

@@ -121,9 +121,9 @@ impl<'a> PlatformRules<'a> {
 
     /// Removes what the client may not call in other clusters.
     pub(super) fn restrict_remote(&mut self, catalog: &Catalog, view: &mut ServiceView) {
-        let is_on_platform = self.inventory.service(self.name).is_some();
+        let platform = self.inventory.service(self.name);
         for offer in view.offers.iter_mut().filter(|offer| offer.handle.is_some()) {
-            offer.scope = name_scope::of_import(catalog, self.name, is_on_platform);
+            offer.scope = name_scope::of_import(catalog, self.name, platform);
         }
         let Some(allowed) = self.egress.map(NetworkAccess::to_remote) else { return };
         for offer in view.offers.iter_mut().filter(|offer| offer.handle.is_some()) {
