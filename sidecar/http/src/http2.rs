@@ -8,6 +8,7 @@ mod client;
 mod connection;
 mod limits;
 mod server;
+mod window_tuner;
 mod writer;
 
 pub use connection::Http2StreamPermit;

@@ -2,6 +2,7 @@
 
 use super::connection::Http2StreamPermit;
 use super::limits::MIN_STREAM_WINDOW;
+use super::window_tuner::IncomingBodies;
 use crate::app_error::AppError;
 use crate::headers::content_length;
 use bytes::Bytes;
@@ -11,7 +12,10 @@ use http::HeaderMap;
 use hyper::body::{Body, Frame, SizeHint};
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, ready};
+
+const LARGE_BODY: u64 = MIN_STREAM_WINDOW as u64 / 2;
 
 /// What may come next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,6 +34,8 @@ pub(super) struct Http2Body {
     next: Http2BodyState,
     /// Bytes that were read, and for which the sender has no new credit yet.
     unreleased: usize,
+    read: u64,
+    bodies: Arc<IncomingBodies>,
     /// Counts the stream against the connection's limit.
     _permit: Option<Arc<Http2StreamPermit>>,
 }
@@ -39,10 +45,30 @@ impl Http2Body {
     pub(super) fn new(
         stream: RecvStream,
         headers: &HeaderMap,
+        bodies: &Arc<IncomingBodies>,
         permit: Option<Arc<Http2StreamPermit>>,
     ) -> Self {
         let length = content_length(headers);
-        Self { stream, length, next: Http2BodyState::Data, unreleased: 0, _permit: permit }
+        let bodies = Arc::clone(bodies);
+        bodies.open.fetch_add(1, Relaxed);
+        Self {
+            stream,
+            length,
+            next: Http2BodyState::Data,
+            unreleased: 0,
+            read: 0,
+            bodies,
+            _permit: permit,
+        }
+    }
+
+    fn count_read(&mut self, bytes: u64) {
+        self.bodies.read_bytes.fetch_add(bytes, Relaxed);
+        if self.read < LARGE_BODY && self.read + bytes >= LARGE_BODY {
+            let flow = self.stream.flow_control().clone();
+            self.bodies.large.lock().insert(flow.stream_id(), flow);
+        }
+        self.read += bytes;
     }
 
     /// Returns credit. While memory is short, it keeps half of the smallest window.
@@ -65,6 +91,7 @@ impl Http2Body {
             match ready!(self.stream.poll_data(cx)) {
                 Some(Ok(data)) => {
                     self.unreleased += data.len();
+                    self.count_read(data.len() as u64);
                     // otherwise, the data counts against the window until it has been passed on
                     if !memory::is_short() {
                         self.release_credit(false);
@@ -80,6 +107,15 @@ impl Http2Body {
         }
         let trailers = ready!(self.stream.poll_trailers(cx));
         Poll::Ready(trailers.map(|trailers| trailers.map(Frame::trailers)).or_else(end_on_no_error))
+    }
+}
+
+impl Drop for Http2Body {
+    fn drop(&mut self) {
+        self.bodies.open.fetch_sub(1, Relaxed);
+        if self.read >= LARGE_BODY {
+            self.bodies.large.lock().remove(&self.stream.stream_id());
+        }
     }
 }
 

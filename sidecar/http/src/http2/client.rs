@@ -63,7 +63,7 @@ impl Http2StreamPermit {
                 }
                 let permit = Some(Arc::clone(self));
                 let (head, stream) = response.into_parts();
-                let body = Http2Body::new(stream, &head.headers, permit).boxed();
+                let body = Http2Body::new(stream, &head.headers, self.bodies(), permit).boxed();
                 Ok(Response::from_parts(head, body))
             }
             Err(error) => {

@@ -1,6 +1,7 @@
 //! HTTP/2 connections to an application, with tracking of their stream limits.
 
 use super::limits::APPLICATION_WINDOW;
+use super::window_tuner::{IncomingBodies, WindowTuner};
 use super::{CONNECTION_WINDOW, MAX_HEADER_LIST_SIZE};
 use bytes::Bytes;
 use h2::client::{Builder, SendRequest};
@@ -44,6 +45,7 @@ struct Http2Shared {
     /// The number of requests in flight.
     open: AtomicUsize,
     last_used: Mutex<Instant>,
+    bodies: Arc<IncomingBodies>,
 }
 
 /// A connection to an application. Clones share it.
@@ -94,8 +96,12 @@ impl Http2Connection {
             .max_local_error_reset_streams(Some(MAX_LATE_FRAMES));
         let (sender, connection) = builder.handshake(tcp).await?;
         let (state, mut update) = watch::channel(Http2ConnectionState::New);
-        let shared =
-            Http2Shared { state, open: AtomicUsize::new(0), last_used: Mutex::new(Instant::now()) };
+        let shared = Http2Shared {
+            state,
+            open: AtomicUsize::new(0),
+            last_used: Mutex::new(Instant::now()),
+            bodies: Arc::default(),
+        };
         let this = Self { sender, shared: Arc::new(shared) };
         tokio::spawn(drive(connection, Arc::clone(&this.shared), guard));
         let update =
@@ -159,8 +165,11 @@ async fn drive(
     shared: Arc<Http2Shared>,
     _guard: impl Send + 'static,
 ) {
+    let mut tuner =
+        WindowTuner::new(Arc::clone(&shared.bodies), connection.ping_pong(), *APPLICATION_WINDOW);
     let ended = poll_fn(|cx| {
         let polled = Pin::new(&mut connection).poll(cx);
+        tuner.poll(cx, |tuned| connection.set_initial_window_size(tuned.stream));
         let allowed = connection.max_concurrent_send_streams();
         if allowed != UNKNOWN_STREAM_LIMIT {
             shared.set_state(Http2ConnectionState::Open(allowed));
@@ -189,6 +198,10 @@ impl Drop for Http2StreamPermit {
 impl Http2StreamPermit {
     pub(crate) fn take_upload(&self) -> Option<tokio::task::JoinHandle<()>> {
         self.upload.lock().take()
+    }
+
+    pub(super) fn bodies(&self) -> &Arc<IncomingBodies> {
+        &self.connection.shared.bodies
     }
 
     pub(super) fn sender(&self) -> SendRequest<Bytes> {

@@ -4,7 +4,7 @@ use super::CONNECTION_WINDOW;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-/// The flow control window per stream, which a slow reader fills.
+/// The initial flow control window per stream, which a slow reader fills.
 const MAX_STREAM_WINDOW: u32 = 256 << 10;
 /// Half of the protocol's initial window. h2 returns credit by then, so a stream that has begun
 /// before the settings arrived still gets more.
@@ -12,7 +12,7 @@ pub(super) const MIN_STREAM_WINDOW: u32 = 32 << 10;
 /// This many full windows would reach the memory limit.
 const WINDOWS_PER_LIMIT: u64 = 4096;
 
-/// The stream window toward applications, which are close enough for a small one.
+/// The initial stream window toward applications.
 pub(super) static APPLICATION_WINDOW: LazyLock<u32> = LazyLock::new(|| {
     let share = causeway_runtime::memory::limit().unwrap_or(u64::MAX) / WINDOWS_PER_LIMIT;
     u32::try_from(share).unwrap_or(u32::MAX).clamp(MIN_STREAM_WINDOW, MAX_STREAM_WINDOW)

@@ -2,8 +2,9 @@
 
 use super::body::Http2Body;
 use super::limits::APPLICATION_WINDOW;
+use super::window_tuner::{IncomingBodies, WindowTuner};
 use super::writer::{Http2WriteError, Http2Writer};
-use super::{Http2Limits, MAX_HEADER_LIST_SIZE};
+use super::{CONNECTION_WINDOW, Http2Limits, MAX_HEADER_LIST_SIZE};
 use crate::AppBody;
 use crate::HEADER_TIMEOUT;
 use crate::app_error::ResetCode;
@@ -44,9 +45,10 @@ where
     B: Body<Data = Bytes> + Send + Unpin + 'static,
     B::Error: ResetCode + Send,
 {
+    let stream_window = limits.stream_window.unwrap_or(*APPLICATION_WINDOW);
     let mut builder = Builder::new();
     builder
-        .initial_window_size(limits.stream_window.unwrap_or(*APPLICATION_WINDOW))
+        .initial_window_size(stream_window)
         .initial_connection_window_size(limits.connection_window);
     builder.max_header_list_size(MAX_HEADER_LIST_SIZE).max_concurrent_streams(limits.max_streams);
     let mut stop = pin!(stop);
@@ -69,11 +71,22 @@ where
     let mut connection = connection?;
     let mut requests = 0;
     let cancelled = Arc::new(AtomicU64::new(0));
+    let bodies = Arc::<IncomingBodies>::default();
+    let mut tuner = WindowTuner::new(Arc::clone(&bodies), connection.ping_pong(), stream_window);
     loop {
+        let accept = poll_fn(|cx| {
+            let polled = connection.poll_accept(cx);
+            tuner.poll(cx, |tuned| {
+                let window = limits.connection_window + tuned.connection_increase;
+                connection.set_target_window_size(window.min(CONNECTION_WINDOW));
+                connection.set_initial_window_size(tuned.stream)
+            });
+            polled
+        });
         let accepted = tokio::select! {
             // Accept pending requests before sending GOAWAY, or a first request could be lost.
             biased;
-            accepted = connection.accept() => accepted,
+            accepted = accept => accepted,
             () = &mut stop, if !ends => {
                 ends = true;
                 connection.graceful_shutdown();
@@ -90,7 +103,7 @@ where
         }
         requests += 1;
         let (head, stream) = request.into_parts();
-        let body = Http2Body::new(stream, &head.headers, None).boxed();
+        let body = Http2Body::new(stream, &head.headers, &bodies, None).boxed();
         let (interim, interim_rx) = interim_channel();
         tokio::spawn(respond(
             response,
