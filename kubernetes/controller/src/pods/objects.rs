@@ -85,7 +85,9 @@ fn has_failover(service: &Service) -> bool {
     let Some(value) = service.annotations().get(FAILOVER_ANNOTATION) else { return false };
     value.parse().unwrap_or_else(|_| {
         let name = ObjectKey::of(&service.metadata).service_name();
-        tracing::warn!("ignoring {FAILOVER_ANNOTATION}={value:?} of {name}: use true or false");
+        tracing::warn!(
+            "{name} has no failover, because of {FAILOVER_ANNOTATION}={value:?}: use true or false"
+        );
         false
     })
 }
