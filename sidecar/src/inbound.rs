@@ -59,7 +59,6 @@ use authorization::{CallPolicies, authorize_opaque, wait_revoked};
 use call::{InboundCall, port_of};
 use causeway_model::{Defaults, Protocol, ReasonCode, ServiceName};
 use causeway_policy::InboundPolicy;
-use causeway_runtime::memory::wait_for_room;
 use causeway_runtime::workers::spawn_in_place;
 use causeway_runtime::{Drain, InSpan, Tasks, Workers};
 use causeway_transport::{
@@ -181,7 +180,7 @@ impl InboundProxy {
                 Err(error) => return error,
             };
             let lease = peer.lease();
-            wait_for_room().await;
+            peer.readers.flow_control().wait_for_room().await;
             // each allowed stream costs memory even if never opened, so raise the limit only with
             // use
             if peer.streams() > allowed / 2 && allowed < self.limits.max_streams_per_peer {

@@ -1,6 +1,7 @@
 """Many streams that share a sidecar's memory, or a line."""
 
 import os
+import select
 import signal
 import socket
 import statistics
@@ -34,14 +35,16 @@ def linked(mbit: int, rtt_ms: int) -> tuple[Cluster, Cluster, Line]:
 
 
 @contextmanager
-def limited_sidecar(cluster: Cluster, start: Callable[[], None]) -> Iterator[None]:
+def limited_sidecar(
+    cluster: Cluster, start: Callable[[], None], limit: int = MEMORY_LIMIT
+) -> Iterator[None]:
     """Starts the sidecar in a control group of version 1 or 2 with a memory limit."""
     root = Path("/sys/fs/cgroup")
     is_v1 = (root / "memory").is_dir()
     group = (root / "memory" if is_v1 else root) / f"causeway-test-{os.urandom(4).hex()}"
     group.mkdir()
     try:
-        (group / ("memory.limit_in_bytes" if is_v1 else "memory.max")).write_text(str(MEMORY_LIMIT))
+        (group / ("memory.limit_in_bytes" if is_v1 else "memory.max")).write_text(str(limit))
         cluster.launcher = ["sh", "-c", f'echo $$ >{group}/cgroup.procs && exec "$@"', "sh"]
         start()
         yield
@@ -107,6 +110,35 @@ def slow_uploads() -> None:
             peaks = list(map(max, peaks, map(private_mib, (a, b))))
             time.sleep(0.5)
         print(f"{SLOW_READERS} uploads: client and server had up to {peaks} MiB")
+
+
+def full_memory() -> None:
+    """Another process fills the server's control group for longer than the connect timeout."""
+    a, b, _line = linked(1000, 4)
+    a.start_sidecar("b")
+    limit_mib = 96
+    with limited_sidecar(b, partial(b.start_sidecar, "a"), limit_mib << 20):
+        wait_for("the first call", partial(call, a.client))
+        # a sidecar with little memory of its own would not wait
+        held = []
+        while private_mib(b) < limit_mib // 4:
+            held.append(connect(a.client, 15))
+            held[-1].sendall(b"1\n")
+            held[-1].recv(1)
+        size = (limit_mib * 7 // 8 - private_mib(b) - 3) << 20
+        code = f"data = b'x' * {size}; print(flush=True); open(0).read()"
+        argv = [*b.launcher, sys.executable, "-Sc", code]
+        with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as other:
+            expect(other.stdout is not None and other.stdout.read(1) == b"\n", "no allocation")
+            waiting = select.poll()
+            calls = [connect(a.client, 30) for _ in range(300)]
+            for connection in calls:
+                connection.sendall(b"1\n")
+                waiting.register(connection, select.POLLIN)
+            expect(not waiting.poll(12_000), "a call has not waited")
+        for connection in calls:
+            expect(connection.recv(len(BLOCK)) != b"", "a waiting call has failed")
+        print(f"{len(calls)} calls have waited for 12 s, and succeeded")
 
 
 def p99_ms(connection: socket.socket) -> float:
@@ -195,6 +227,7 @@ SCENARIOS: dict[str, Callable[[], None]] = {
     "slow-readers": slow_readers,
     "background": background,
     "slow-uploads": slow_uploads,
+    "full-memory": full_memory,
     "full-link": partial(full_link, 10, 250_000),
     "full-link-short": partial(full_link, 4, 5000),
     "ingress": ingress,

@@ -12,6 +12,7 @@
 //! `control` exchanges the messages, and `writer` and `reader` are the two ends of a transfer.
 //! On short paths, stripes also let a transfer use `large_packets`.
 
+mod backlog;
 mod budget;
 mod control;
 mod credit_reader;
@@ -36,6 +37,7 @@ pub(crate) use writer::{StripeWriter, poll_write_at_most};
 
 use crate::congestion::CongestionHandle;
 use crate::settings::{TransportSettings, UNI_STREAMS};
+use backlog::BacklogNotices;
 use budget::WindowReservation;
 use causeway_wire::data::{DataMessage, INITIAL_CREDIT, STREAM_CREDIT, STRIPES};
 use credit_reader::GrantedCredit;
@@ -117,6 +119,7 @@ struct FlowControlState {
     stripe_connections: StripeConnections,
     resets: TcpResetNotices,
     keepalives: TcpKeepalives,
+    backlog: BacklogNotices,
     /// The position in the send order that is being served. See `writer::next_position`.
     virtual_time: i32,
     /// This side's control stream is open, so stripes may follow.
@@ -177,6 +180,7 @@ impl FlowControl {
             stripe_connections: StripeConnections::default(),
             resets: TcpResetNotices::default(),
             keepalives: TcpKeepalives::default(),
+            backlog: BacklogNotices::default(),
             virtual_time: 0,
             has_control_stream: false,
             closed: false,

@@ -309,6 +309,11 @@ pub struct TcpKeepaliveReply {
     pub is_enabled: bool,
 }
 
+/// New streams wait until the sender has memory for them. Repeated on the control stream while
+/// they do, from protocol version [`STREAM_CREDIT`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BacklogNotice;
+
 /// How much data the reader of `stream` accepts. Sent on the control stream, once it has read
 /// [`INITIAL_CREDIT`] bytes. Replaces earlier limits, also higher ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -397,5 +402,7 @@ messages! {
         27 = TcpKeepaliveQuery(TcpKeepaliveQuery),
         /// The reply to that.
         28 = TcpKeepaliveReply(TcpKeepaliveReply),
+        /// New streams wait for memory.
+        29 = Backlog(BacklogNotice),
     }
 }

@@ -31,6 +31,11 @@ pub fn is_critical() -> bool {
     cgroup::limit().is_some_and(|limit| used_percent(limit) >= CRITICAL_PERCENT)
 }
 
+/// Whether new work has to [wait](wait_for_room).
+pub fn is_full() -> bool {
+    cgroup::limit().is_some_and(|limit| used_percent(limit) >= FULL_PERCENT)
+}
+
 /// Waits while the process is close to its memory limit.
 pub async fn wait_for_room() {
     if let Some(limit) = cgroup::limit()

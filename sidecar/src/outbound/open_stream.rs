@@ -16,7 +16,7 @@ use super::unresponsive_cluster::ClusterFailover;
 use crate::access_log::{AccessLogEntry, AwaitedStep, ByteMeter};
 use crate::load_balancing::ByteCounting;
 use crate::metrics::CompressionMetrics;
-use crate::peer::{PeerTarget, StreamLease, StreamPeer};
+use crate::peer::{PeerConnection, PeerTarget, StreamLease, StreamPeer};
 use crate::quic_stream::StreamHalves;
 use crate::routing::OutboundRoute;
 use bytes::Bytes;
@@ -31,6 +31,7 @@ use causeway_wire::data::{
 use causeway_wire::view::ServiceView;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
 /// Opens streams to services on behalf of the workload.
@@ -151,6 +152,9 @@ impl StreamConnector {
                 if opened.is_err() && peer.sidecar().is_some_and(|peer| peer.was_silent()) {
                     self.silent.extend_deadline(&mut attempt);
                     round.deadline = attempt.deadline;
+                }
+                if opened.is_err() && peer.sidecar().is_some_and(has_backlog) {
+                    round.deadline = self.picker.connect_deadline();
                 }
                 opened
             });
@@ -366,7 +370,13 @@ async fn send_header<O: StreamOpener>(
     connector: &StreamConnector,
 ) -> Result<O::Opened, OpenAttemptError> {
     let until = attempt.until(began);
-    let (mut halves, lease) = open_halves(peer, attempt, until).await?;
+    let (mut halves, lease) = open_halves(peer, attempt, until, &connector.silent).await?;
+    let left = match until.saturating_duration_since(Instant::now()) {
+        left if left < attempt.timeout / 2 && peer.sidecar().is_some_and(has_backlog) => {
+            attempt.timeout
+        }
+        left => left,
+    };
     if !O::UDP
         && let Some(sidecar) = peer.sidecar()
         && sidecar.compressed.get().is_some_and(|services| services.contains(&route.service))
@@ -381,16 +391,19 @@ async fn send_header<O: StreamOpener>(
         port: route.port.port,
         protocol: O::stream_protocol(access.protocol),
         trace: Some(access.trace.for_stream_header()),
-        deadline_ms: millis_until(until),
+        deadline_ms: deadline_millis(left),
     };
     let silent = (!O::UDP).then_some(&connector.silent);
     let changes_state = access.http.is_some() && !matches!(opener.early_use(), EarlyUse::Safe);
     let pending = PendingAttempt { peer, attempt, route, silent, changes_state };
     let opened = opener.open(halves, lease, &header, &access.meter, &pending);
     let overdue = async {
-        match O::UDP {
-            true => sleep_until(attempt.deadline).await,
-            false => connector.silent.wait_overdue(peer, attempt, began).await,
+        if !O::UDP {
+            return connector.silent.wait_overdue(peer, attempt, began).await;
+        }
+        sleep_until(attempt.deadline).await;
+        if let Some(sidecar) = peer.sidecar() {
+            Box::pin(connector.silent.wait_for_backlog(sidecar)).await;
         }
     };
     tokio::select! {
@@ -410,6 +423,7 @@ async fn open_halves(
     peer: &StreamPeer,
     attempt: &EndpointAttempt,
     until: Instant,
+    silent: &SilentEndpoints,
 ) -> Result<(StreamHalves, StreamLease), OpenAttemptError> {
     let sidecar = match peer {
         StreamPeer::Sidecar(sidecar) => sidecar,
@@ -419,12 +433,18 @@ async fn open_halves(
     };
     // a waiting stream counts toward the peer's load
     let lease = sidecar.lease();
+    let at_limit = async {
+        sidecar.wait_stream_limit(until, attempt.has_alternatives()).await;
+        if !attempt.has_alternatives() {
+            Box::pin(silent.wait_for_backlog(sidecar)).await;
+        }
+    };
     let opened = tokio::select! {
         biased;
         opened = sidecar.connection.open_bi() => opened,
         // an unresponsive peer will not raise the stream limit
         () = sidecar.wait_suspect(), if attempt.may_abandon => return Err(unresponsive(sidecar)),
-        () = sidecar.wait_stream_limit(until, attempt.has_alternatives()) => {
+        () = at_limit => {
             let failure = OutboundError::StreamLimit { endpoint: sidecar.to_string() };
             return Err(OpenAttemptError { failure, retryable: true });
         }
@@ -437,10 +457,13 @@ async fn open_halves(
     Ok((sidecar.readers.flow_control().wrap(halves), lease))
 }
 
-fn millis_until(deadline: Instant) -> u32 {
-    let left = deadline.saturating_duration_since(Instant::now()).as_millis();
+fn has_backlog(peer: &Arc<PeerConnection>) -> bool {
+    peer.readers.flow_control().has_backlog()
+}
+
+fn deadline_millis(left: Duration) -> u32 {
     // 0 would mean no deadline
-    u32::try_from(left).unwrap_or(u32::MAX).max(1)
+    u32::try_from(left.as_millis()).unwrap_or(u32::MAX).max(1)
 }
 
 /// The peer's reply to a stream header.

@@ -126,11 +126,33 @@ impl SilentEndpoints {
     ) {
         sleep_until(attempt.deadline.min(began + CHECK_DELAY)).await;
         let Some(sidecar) = peer.sidecar() else { return sleep_until(attempt.deadline).await };
-        if !self.is_enabled() {
-            return sleep_until(attempt.deadline).await;
-        }
         // boxed, because few calls get here
-        Box::pin(wait_responsive(sidecar, attempt)).await;
+        Box::pin(self.wait_responsive(sidecar, attempt)).await;
+    }
+
+    /// Waits for the deadline of `attempt`, and while the call is in the peer's backlog. The
+    /// deadline starts again after each silence.
+    async fn wait_responsive(&self, peer: &PeerConnection, attempt: &EndpointAttempt) {
+        let mut deadline = attempt.deadline;
+        loop {
+            let overdue = async {
+                sleep_until(deadline).await;
+                self.wait_for_backlog(peer).await;
+            };
+            tokio::select! {
+                biased;
+                () = peer.wait_suspect(), if self.is_enabled() => peer.wait_recovered().await,
+                () = overdue => return,
+            }
+            deadline = Instant::now() + attempt.limit;
+        }
+    }
+
+    /// Waits while `peer` delays new streams for its memory, within the same limits as for silence.
+    pub(super) async fn wait_for_backlog(&self, peer: &PeerConnection) {
+        let Ok(_permit) = self.waiting.try_acquire() else { return };
+        // the caller reports the timeout
+        let _ = timeout(MAX_SILENT_WAIT, peer.readers.flow_control().wait_for_backlog()).await;
     }
 
     /// Resolves when the endpoint responds on another connection, but not on `peer`.
@@ -193,13 +215,4 @@ fn has_only_endpoint_changed(route: &OutboundRoute) -> bool {
     let offers = view.iter().flat_map(|view| &view.offers);
     let total: u64 = offers.map(|offer| u64::from(offer.total)).sum();
     view.has_changed() && (total == 1 || has_only_silent(view.as_deref(), route.port))
-}
-
-/// Waits for the deadline of `attempt`, which starts again after each silence.
-async fn wait_responsive(peer: &PeerConnection, attempt: &EndpointAttempt) {
-    let mut deadline = attempt.deadline;
-    while timeout_at(deadline, peer.wait_suspect()).await.is_ok() {
-        peer.wait_recovered().await;
-        deadline = Instant::now() + attempt.limit;
-    }
 }

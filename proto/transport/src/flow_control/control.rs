@@ -178,6 +178,7 @@ impl FlowControl {
                 self.send(state, TcpKeepaliveReply { is_enabled });
             }
             DataMessage::TcpKeepaliveReply(reply) => state.keepalives.on_reply(reply.is_enabled),
+            DataMessage::Backlog(_) => state.backlog.on_notice(),
             DataMessage::Background(request) => _ = self.congestion.set_background(request.dscp),
             DataMessage::Redundancy(_) => _ = self.congestion.enable_redundancy(),
             DataMessage::LargePacketRequest(_) => self.demand.requested.notify_one(),

@@ -52,6 +52,7 @@ pub(crate) fn messages() -> Examples<DataMessage> {
         .with("compression-start", CompressionStart)
         .with("reset-notice", TcpResetNotice { stream: 0x1234 })
         .with("reset-confirmation", ResetConfirmation)
+        .with("backlog", BacklogNotice)
         .with("tcp-keepalive-query", TcpKeepaliveQuery { stream: 8 })
         .with("tcp-keepalive-reply", TcpKeepaliveReply { is_enabled: true })
         .with("stream-credit", StreamCredit { stream: 0x1234, limit: 70_000, stripe_size: 65_536 })

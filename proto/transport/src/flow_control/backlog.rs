@@ -1,0 +1,63 @@
+//! Lets new streams wait for the server's memory, like connections in a TCP backlog.
+
+use super::FlowControl;
+use causeway_runtime::memory;
+use causeway_wire::data::BacklogNotice;
+use std::pin::pin;
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until, timeout};
+
+const NOTICE_INTERVAL: Duration = Duration::from_millis(250);
+/// Covers a retransmission, and the reply to the last stream that has waited.
+const NOTICE_LIFETIME: Duration = Duration::from_secs(3);
+
+#[derive(Debug, Default)]
+pub(super) struct BacklogNotices {
+    sent_at: Option<Instant>,
+    /// When the peer's last notice expires.
+    valid_until: Option<Instant>,
+}
+
+impl BacklogNotices {
+    pub(super) fn on_notice(&mut self) {
+        self.valid_until = Some(Instant::now() + NOTICE_LIFETIME);
+    }
+}
+
+impl FlowControl {
+    /// Waits until this process has memory for another stream, and tells the peer meanwhile.
+    pub async fn wait_for_room(&self) {
+        let mut room = pin!(memory::wait_for_room());
+        while memory::is_full() {
+            self.send_backlog_notice();
+            if timeout(NOTICE_INTERVAL, &mut room).await.is_ok() {
+                return;
+            }
+        }
+    }
+
+    fn send_backlog_notice(&self) {
+        let state = &mut *self.lock();
+        let is_due = state.backlog.sent_at.is_none_or(|time| time.elapsed() >= NOTICE_INTERVAL);
+        if is_due && self.uses_credit {
+            state.backlog.sent_at = Some(Instant::now());
+            self.send(state, BacklogNotice);
+        }
+    }
+
+    /// Whether new streams wait for the peer's memory.
+    pub fn has_backlog(&self) -> bool {
+        self.backlog_end().is_some()
+    }
+
+    /// Waits while they do.
+    pub async fn wait_for_backlog(&self) {
+        while let Some(end) = self.backlog_end() {
+            sleep_until(end).await;
+        }
+    }
+
+    fn backlog_end(&self) -> Option<Instant> {
+        self.lock().backlog.valid_until.filter(|end| Instant::now() < *end)
+    }
+}
