@@ -14,6 +14,7 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 pub struct Drain {
     begun: CancellationToken,
     closed: CancellationToken,
+    grace_period: CancellationToken,
     live: TaskTracker,
     calls: TaskTracker,
 }
@@ -46,6 +47,7 @@ impl Drain {
         let drain = Self {
             begun: CancellationToken::new(),
             closed: CancellationToken::new(),
+            grace_period: CancellationToken::new(),
             live: TaskTracker::new(),
             calls: TaskTracker::new(),
         };
@@ -60,6 +62,11 @@ impl Drain {
     /// Whether the drain has begun.
     pub fn is_draining(&self) -> bool {
         self.begun.is_cancelled()
+    }
+
+    /// Resolves once the drain has a deadline.
+    pub async fn grace_period_started(&self) {
+        self.grace_period.cancelled().await;
     }
 
     /// Whether new work must be refused, because clients have had time to learn of the drain. See
@@ -98,12 +105,18 @@ impl DrainTrigger {
         self.drain.begun.cancel();
     }
 
-    /// Begins the drain, refuses new work, and waits up to `grace` for all guards to be dropped.
-    pub async fn drain(&self, grace: Duration) -> DrainOutcome {
+    /// Begins the drain, refuses new work, and waits for all guards to be dropped.
+    pub async fn finish(&self) {
         self.drain.begun.cancel();
         self.drain.closed.cancel();
         self.drain.live.close();
-        let finished = tokio::time::timeout(grace, self.drain.live.wait()).await.is_ok();
+        self.drain.live.wait().await;
+    }
+
+    /// The same for at most `grace`.
+    pub async fn drain(&self, grace: Duration) -> DrainOutcome {
+        self.drain.grace_period.cancel();
+        let finished = tokio::time::timeout(grace, self.finish()).await.is_ok();
         DrainOutcome { finished, remaining: if finished { 0 } else { self.drain.live.len() } }
     }
 }

@@ -17,10 +17,11 @@ mod new_process;
 mod old_process;
 
 pub use error::HandoverError;
-pub use new_process::{Predecessor, take_over};
+pub use new_process::{LateSockets, Predecessor, take_over};
 pub use old_process::{HandoverListener, HandoverSet, Successor};
 
 use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
 /// The name of the handover socket in the directory.
@@ -47,6 +48,17 @@ impl HandoverSocket {
             Self::Udp(socket) => socket.local_addr().ok(),
         }
     }
+}
+
+/// A UDP flow that stays in the process that has opened it.
+#[derive(Debug)]
+pub struct RetainedFlow {
+    /// The application's address.
+    pub from: SocketAddr,
+    /// The address that it sends to.
+    pub to: SocketAddr,
+    /// Takes its datagrams to that process.
+    pub socket: OwnedFd,
 }
 
 fn socket_path(dir: &Path) -> PathBuf {

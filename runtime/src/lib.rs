@@ -38,7 +38,8 @@ pub use drain::{Drain, DrainGuard, DrainOutcome, DrainTrigger};
 pub use files::{DirLock, DiskError, LockError};
 #[cfg(target_os = "linux")]
 pub use handover::{
-    HandoverError, HandoverListener, HandoverSet, HandoverSocket, Predecessor, Successor, take_over,
+    HandoverError, HandoverListener, HandoverSet, HandoverSocket, LateSockets, Predecessor,
+    RetainedFlow, Successor, take_over,
 };
 pub use https::serve_https;
 pub use logs::{InSpan, LogError, LogFormat, init_logs};

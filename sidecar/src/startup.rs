@@ -218,10 +218,10 @@ async fn start(
         tasks: &tasks,
         readiness: &readiness,
     };
-    let quiescence = data_path.start(&runtime, listeners, capture, &metrics);
+    let (quiescence, flows) = data_path.start(&runtime, listeners, capture, &metrics);
     drop(attached);
     let hot_restart = SidecarHotRestart::new(sockets, config.state_dir.clone(), ownership.clone());
-    let hot_restart = hot_restart.run(readiness.clone(), control.clone(), drain);
+    let hot_restart = hot_restart.run(readiness.clone(), control.clone(), drain, flows);
     tasks.spawn("succession", tasks.token().run_until_cancelled_owned(hot_restart).map(drop));
     tasks.spawn("readiness", log_when_ready(readiness.clone(), control.workload(), tasks.token()));
     Ok(RunningSidecar {

@@ -9,6 +9,7 @@
 //! Payloads are dropped instead of blocking, and counted by reason. The encoding is in
 //! `causeway-wire`.
 
+mod handover;
 mod limits;
 mod outbox;
 mod sink;
@@ -17,6 +18,7 @@ mod source;
 mod table;
 mod uplink;
 
+pub(crate) use handover::{FlowHandover, ForwardedDatagrams};
 pub(crate) use limits::FlowLimits;
 pub(crate) use outbox::{FlowOutbox, OutboxBudget, SentPayloads};
 pub(crate) use sink::{FlowSink, FlowSocket};

@@ -14,6 +14,9 @@ pub(super) enum SuccessorMessage {
     Hello {
         /// [`VERSION`].
         version: u32,
+        /// Whether it understands [`PredecessorMessage::Flows`].
+        #[serde(default)]
+        forwards_flows: bool,
     },
     /// The new process is now serving.
     Ready,
@@ -35,6 +38,11 @@ pub(super) enum PredecessorMessage {
         items: Vec<DescriptorInfo>,
         /// Whether another offer follows.
         more: bool,
+    },
+    /// Describes the descriptors in this packet as [retained flows](super::RetainedFlow).
+    Flows {
+        /// The source and destination of each.
+        addresses: Vec<(SocketAddr, SocketAddr)>,
     },
     /// The old process has stopped accepting new work.
     Leaving,

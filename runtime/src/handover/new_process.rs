@@ -5,7 +5,7 @@ use super::error::HandoverError;
 use super::message::{
     DescriptorInfo, DescriptorKind, PredecessorMessage, SuccessorMessage, VERSION,
 };
-use super::{HandoverSocket, MAX_SOCKETS, socket_path};
+use super::{HandoverSocket, MAX_SOCKETS, RetainedFlow, socket_path};
 use crate::files::{DirLock, LockError, adopt_lock};
 use rustix::net::{SocketType, sockopt};
 use std::net::{SocketAddr, TcpListener, UdpSocket};
@@ -26,6 +26,15 @@ pub struct Predecessor {
     sockets: Vec<(String, HandoverSocket)>,
 }
 
+/// What the old process sends once the new one is ready.
+#[derive(Debug, Default)]
+pub struct LateSockets {
+    /// The named sockets that it has opened during the handover.
+    pub listeners: Vec<(String, HandoverSocket)>,
+    /// The flows that it or an earlier process still serves.
+    pub flows: Vec<RetainedFlow>,
+}
+
 /// Requests the sockets of the process that runs in `dir`. Returns `None` if no process is
 /// listening for a handover. Must run on a tokio runtime.
 ///
@@ -40,8 +49,9 @@ pub async fn take_over(dir: &Path) -> Result<Option<Predecessor>, HandoverError>
 
 impl Predecessor {
     async fn receive(&mut self) -> Result<(), HandoverError> {
+        let hello = SuccessorMessage::Hello { version: VERSION, forwards_flows: true };
         // the peer may have refused and closed already, and its refusal can still be read
-        let sent = self.channel.send(&SuccessorMessage::Hello { version: VERSION }, &[]).await;
+        let sent = self.channel.send(&hello, &[]).await;
         loop {
             let Some((message, fds)) = self.channel.receive().await? else {
                 sent?;
@@ -50,7 +60,7 @@ impl Predecessor {
             let (items, more) = match message {
                 PredecessorMessage::Offer { items, more } => (items, more),
                 PredecessorMessage::Refused { why } => return Err(HandoverError::Refused { why }),
-                PredecessorMessage::Leaving => {
+                PredecessorMessage::Leaving | PredecessorMessage::Flows { .. } => {
                     return Err(HandoverError::Malformed(
                         "the old process left before the handover".to_owned(),
                     ));
@@ -166,9 +176,8 @@ impl Predecessor {
 
     /// Reports that this process is ready and waits until the old one stops accepting work. Closes
     /// the sockets that were not taken. It is not an error if the old process has exited.
-    ///
-    /// Returns the named sockets that the old process opened during the handover.
-    pub async fn confirm(mut self) -> Vec<(String, HandoverSocket)> {
+    pub async fn confirm(mut self) -> LateSockets {
+        let mut flows = Vec::new();
         let pid = self.pid();
         for (name, _) in self.sockets.drain(..) {
             tracing::info!(socket = name, "closing an unused socket from the previous process");
@@ -178,6 +187,10 @@ impl Predecessor {
             loop {
                 match self.channel.receive().await? {
                     Some((PredecessorMessage::Offer { items, .. }, fds)) => self.add(items, fds)?,
+                    Some((PredecessorMessage::Flows { addresses }, fds)) => {
+                        let flow = |((from, to), socket)| RetainedFlow { from, to, socket };
+                        flows.extend(addresses.into_iter().zip(fds).map(flow));
+                    }
                     last => return Ok::<_, HandoverError>(last),
                 }
             }
@@ -202,7 +215,7 @@ impl Predecessor {
                 tracing::warn!(pid, "took over from a process that does not respond")
             }
         }
-        self.sockets
+        LateSockets { listeners: self.sockets, flows }
     }
 }
 

@@ -5,7 +5,7 @@ use super::error::HandoverError;
 use super::message::{
     DescriptorInfo, DescriptorKind, PredecessorMessage, SuccessorMessage, VERSION,
 };
-use super::{HandoverSocket, MAX_NAME, MAX_SOCKETS, socket_path};
+use super::{HandoverSocket, MAX_NAME, MAX_SOCKETS, RetainedFlow, socket_path};
 use crate::files::DirLock;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -180,6 +180,15 @@ async fn send(
     Ok(())
 }
 
+async fn send_flows(flows: &[RetainedFlow], to: &HandoverChannel) -> Result<(), HandoverError> {
+    for part in flows.chunks(MAX_FDS) {
+        let addresses = part.iter().map(|flow| (flow.from, flow.to)).collect();
+        let fds: Vec<BorrowedFd<'_>> = part.iter().map(|flow| flow.socket.as_fd()).collect();
+        to.send(&PredecessorMessage::Flows { addresses }, &fds).await?;
+    }
+    Ok(())
+}
+
 impl HandoverListener {
     /// Listens in `dir`. The caller must hold its lock and be on a tokio runtime.
     ///
@@ -191,14 +200,21 @@ impl HandoverListener {
 
     /// Resolves when a new process has taken over and is ready. The duplicates in `set` are then
     /// closed and the caller must stop. Keeps waiting if a new process exits before it is ready.
-    pub async fn hand_over(&self, set: &HandoverSet) -> Successor {
+    ///
+    /// `flows` runs at most once, just before the new process starts to read the sockets.
+    pub async fn hand_over(
+        &self,
+        set: &HandoverSet,
+        flows: impl Future<Output = Vec<RetainedFlow>>,
+    ) -> Successor {
+        let mut flows = std::pin::pin!(flows);
         loop {
             let Some(channel) = self.accept().await else { continue };
             let pid = channel.peer();
             let outcome = tokio::select! {
                 // notice that a process has exited before refusing the next one
                 biased;
-                outcome = run_handover(&channel, set) => outcome,
+                outcome = run_handover(&channel, set, &mut flows) => outcome,
                 () = self.refuse_others(pid) => continue,
             };
             match outcome {
@@ -254,12 +270,16 @@ impl HandoverListener {
 }
 
 /// Runs the protocol with one peer. Returns whether it took over.
-async fn run_handover(channel: &HandoverChannel, set: &HandoverSet) -> Result<bool, HandoverError> {
+async fn run_handover(
+    channel: &HandoverChannel,
+    set: &HandoverSet,
+    flows: impl Future<Output = Vec<RetainedFlow>>,
+) -> Result<bool, HandoverError> {
     let hello =
         timeout(MESSAGE_TIMEOUT, channel.receive()).await.map_err(|_| HandoverError::Timeout)?;
-    match hello? {
-        Some((SuccessorMessage::Hello { version: VERSION }, _)) => {}
-        Some((SuccessorMessage::Hello { version }, _)) => {
+    let forwards_flows = match hello? {
+        Some((SuccessorMessage::Hello { version: VERSION, forwards_flows }, _)) => forwards_flows,
+        Some((SuccessorMessage::Hello { version, .. }, _)) => {
             let why = format!(
                 "it uses handover protocol version {VERSION}, not {version}: stop it first"
             );
@@ -270,7 +290,7 @@ async fn run_handover(channel: &HandoverChannel, set: &HandoverSet) -> Result<bo
             return Err(HandoverError::Malformed("ready before hello".to_owned()));
         }
         None => return Ok(false),
-    }
+    };
     tracing::info!(pid = channel.peer(), "starting handover to a new process");
     let all = set.descriptors();
     let all = all
@@ -287,6 +307,9 @@ async fn run_handover(channel: &HandoverChannel, set: &HandoverSet) -> Result<bo
     let rest = set.take_unsent();
     let leaving = async {
         send(&rest, channel).await?;
+        if forwards_flows {
+            send_flows(&flows.await, channel).await?;
+        }
         channel.send(&PredecessorMessage::Leaving, &[]).await
     };
     // the new process is already serving, even if this send fails

@@ -37,7 +37,8 @@ fn old(more: usize) -> Old {
     }
     let handing = HandoverListener::bind(dir.path()).unwrap();
     let offered = offers.clone();
-    let handing = tokio::spawn(async move { handing.hand_over(&offered).await });
+    let handing =
+        tokio::spawn(async move { handing.hand_over(&offered, async { Vec::new() }).await });
     Old { listen, udp, offers, handing, dir }
 }
 
@@ -86,7 +87,7 @@ async fn sockets_opened_during_the_handover_are_sent_last() {
     old.offers.add("late".to_owned(), HandoverSocket::Tcp(late)).unwrap();
     old.offers.add("gone".to_owned(), HandoverSocket::Tcp(gone)).unwrap();
     old.offers.remove("gone");
-    let rest = timeout(SOON, taken.confirm()).await.unwrap();
+    let rest = timeout(SOON, taken.confirm()).await.unwrap().listeners;
     timeout(SOON, old.handing).await.unwrap().unwrap();
     let [(name, socket)] = &rest[..] else { panic!("{rest:?}") };
     assert_eq!((name.as_str(), socket.local_addr()), ("late", Some(addr)));
@@ -206,7 +207,10 @@ async fn an_invalid_message_ends_only_that_handover() {
     );
     let later =
         channel::HandoverChannel::connect(&old.dir.path().join(SOCKET_FILE)).unwrap().unwrap();
-    later.send(&message::SuccessorMessage::Hello { version: 99 }, &[]).await.unwrap();
+    later
+        .send(&message::SuccessorMessage::Hello { version: 99, forwards_flows: false }, &[])
+        .await
+        .unwrap();
     let heard = timeout(SOON, later.receive::<message::PredecessorMessage>())
         .await
         .unwrap()

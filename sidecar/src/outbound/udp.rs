@@ -11,9 +11,9 @@ use crate::access_log::AccessLogEntry;
 use crate::metrics::{FlowCounters, TrafficDirection, UdpDropReason};
 use crate::routing::OutboundRoute;
 use crate::socket_ownership::SocketOwnership;
-use crate::udp::{FlowKey, FlowLimits, FlowSocket, FlowSource};
+use crate::udp::{FlowHandover, FlowKey, FlowLimits, FlowSocket, FlowSource};
 use causeway_model::Protocol;
-use causeway_runtime::InSpan;
+use causeway_runtime::{InSpan, RetainedFlow};
 use flow::{OutboundFlow, run_flow};
 use rustc_hash::FxHashMap;
 use std::pin::pin;
@@ -44,11 +44,22 @@ pub(crate) struct FlowProxy {
     admission: OutboundAdmission,
     streams: Arc<StreamConnector>,
     flows: FlowLimits,
+    pub(crate) handover: FlowHandover,
 }
 
 impl FlowProxy {
     pub(super) fn new(admission: OutboundAdmission, streams: Arc<StreamConnector>) -> Self {
-        Self { flows: FlowLimits::new(&admission.limits), admission, streams }
+        Self {
+            flows: FlowLimits::new(&admission.limits),
+            handover: FlowHandover::default(),
+            admission,
+            streams,
+        }
+    }
+
+    /// Forwards the datagrams of `flows` to the earlier processes that serve them.
+    pub(crate) fn inherit(&self, flows: Vec<RetainedFlow>) {
+        self.handover.inherit(flows, &self.admission.descriptors);
     }
 
     /// Proxies the datagrams that arrive on `socket` to `route`, until the drain ends or another
@@ -85,6 +96,9 @@ impl UdpListener {
     /// `released` to another process. Open flows then continue until idle.
     pub(crate) async fn run(mut self, released: impl Future<Output = ()>) {
         let mut released = pin!(released);
+        let outbound = Arc::clone(&self.outbound);
+        let _reading = outbound.handover.listener_guard();
+        let mut handover = pin!(outbound.handover.requested());
         let drain = self.outbound.admission.drain.clone();
         let force_close = self.outbound.admission.force_close.clone();
         let mut draining = pin!(drain.started());
@@ -111,8 +125,34 @@ impl UdpListener {
                 () = &mut draining, if !drain.is_draining() => {}
                 () = &mut force_close => return,
                 () = &mut released => return,
+                () = &mut handover => return self.retain_flows(),
             }
         }
+    }
+
+    /// Keeps the open flows in this process. If descriptors run out, the active ones come first.
+    fn retain_flows(&self) {
+        let FlowProxy { handover, admission, .. } = &*self.outbound;
+        let mut open: Vec<_> = self.table.iter().filter(|(_, flow)| !flow.is_ended()).collect();
+        open.sort_by_cached_key(|(_, flow)| flow.sink.activity.idle_for());
+        for (key, flow) in open {
+            let addresses = self.source.addresses(*key);
+            let Some(datagrams) = handover.retain(addresses, &admission.descriptors) else {
+                return;
+            };
+            // a process hands over once
+            let _ = flow.forwarded.set(datagrams);
+        }
+    }
+
+    /// Returns whether the datagram belongs to a flow of an earlier process.
+    fn forward(&self, key: FlowKey, framed: &[u8]) -> bool {
+        let FlowProxy { handover, admission, .. } = &*self.outbound;
+        handover.forward(self.source.addresses(key), framed).unwrap_or_else(|_full| {
+            let counters = admission.metrics.udp.direction(TrafficDirection::Outbound);
+            counters.dropped(UdpDropReason::QueueFull);
+            true
+        })
     }
 
     /// Handles one batch of datagrams, reading the clock once. Returns whether more may be pending.
@@ -127,6 +167,9 @@ impl UdpListener {
             }
         });
         for (key, mut framed) in std::mem::take(&mut self.fresh) {
+            if self.forward(key, &framed) {
+                continue;
+            }
             // an earlier datagram in this batch may have started the flow
             let known = self.table.get(&key).filter(|flow| !flow.is_ended());
             if let Some(flow) = known.cloned().or_else(|| self.begin(key)) {

@@ -129,23 +129,19 @@ async fn read(recv: &mut DataRecvStream, sink: &FlowSink) -> FlowEnd {
 }
 
 impl FlowContext<'_> {
-    /// Resolves on the idle timeout, which is shortened during a drain because UDP has no close.
+    /// Resolves on the idle timeout, which is shortened before an exit because UDP has no close.
     /// Reports byte counts meanwhile.
     async fn wait_idle(&self) {
-        let mut draining = pin!(self.drain.started());
+        let mut exiting = pin!(self.drain.grace_period_started());
+        let mut limit = self.idle;
         loop {
-            let limit = if self.drain.is_draining() {
-                self.idle.min(DRAIN_IDLE_TIMEOUT)
-            } else {
-                self.idle
-            };
             let left = limit.saturating_sub(self.sink.activity.idle_for());
             if left.is_zero() {
                 return;
             }
             tokio::select! {
                 () = sleep(left.min(REPORT_INTERVAL)) => self.meter.add_flow(&self.sink.counts),
-                () = &mut draining, if !self.drain.is_draining() => {}
+                () = &mut exiting, if limit > DRAIN_IDLE_TIMEOUT => limit = DRAIN_IDLE_TIMEOUT,
             }
         }
     }

@@ -13,8 +13,8 @@ use crate::inbound::{
 };
 use crate::names::ServiceDirectory;
 use crate::outbound::{
-    AssignedIngress, AssignedListeners, MAX_PRECONNECTS, OutboundAdmission, OutboundBuilder,
-    OutboundComponents,
+    AssignedIngress, AssignedListeners, FlowProxy, MAX_PRECONNECTS, OutboundAdmission,
+    OutboundBuilder, OutboundComponents,
 };
 use crate::peer::{DirectPaths, MeshMembership, SpareWindows, TrustMonitor};
 use crate::routing::{ClientRateLimits, OutboundRoute, OutboundRouting};
@@ -56,14 +56,14 @@ pub(super) struct DataPathBuilder<'a> {
 }
 
 impl DataPathBuilder<'_> {
-    /// Starts both directions. Returns the detector for inbound quiescence.
+    /// Starts both directions. Returns the detector for inbound quiescence, and the UDP proxy.
     pub(super) fn start(
         mut self,
         runtime: &ListenerTasks,
         listeners: ConfiguredListeners,
         capture: CaptureServices,
         all: &Metrics,
-    ) -> InboundQuiescence {
+    ) -> (InboundQuiescence, Arc<FlowProxy>) {
         let discovery = Arc::new(ControlDiscovery::new(self.control.clone()));
         let membership = Arc::new(self.membership(&discovery));
         self.tasks.spawn_critical("trust", membership.trust.clone().run(self.tasks.token()));
@@ -142,7 +142,7 @@ impl DataPathBuilder<'_> {
             readiness: self.readiness.clone(),
         };
         self.tasks.spawn("assigned services", follower.run());
-        InboundQuiescence::new(&self.admission.metrics)
+        (InboundQuiescence::new(&self.admission.metrics), outbound.flows)
     }
 
     fn follow_controller(

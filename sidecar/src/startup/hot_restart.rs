@@ -1,13 +1,14 @@
 //! Hot restart: takes over from the previous process and hands over to the next.
 
 use super::sockets::StartupSockets;
-use crate::outbound::InheritedVipSockets;
+use crate::outbound::{FlowProxy, InheritedVipSockets};
 use crate::socket_ownership::SocketOwnership;
 use causeway_control::ControlClient;
 use causeway_model::Defaults;
-use causeway_runtime::{Drain, HandoverListener, HandoverSet, Predecessor, Readiness};
+use causeway_runtime::{Drain, HandoverListener, HandoverSet, LateSockets, Predecessor, Readiness};
 use sd_notify::NotifyState;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 /// The state needed to acquire and release socket ownership.
 pub(super) struct SidecarHotRestart {
@@ -30,7 +31,13 @@ impl SidecarHotRestart {
     }
 
     /// Takes ownership once this process is ready, then offers a handover until the drain begins.
-    pub(super) async fn run(mut self, readiness: Readiness, control: ControlClient, drain: Drain) {
+    pub(super) async fn run(
+        mut self,
+        readiness: Readiness,
+        control: ControlClient,
+        drain: Drain,
+        flows: Arc<FlowProxy>,
+    ) {
         tokio::select! {
             () = readiness.wait() => {}
             // the previous process continues unaffected
@@ -41,12 +48,13 @@ impl SidecarHotRestart {
                 become_main_process();
                 process.confirm().await
             }
-            None => Vec::new(),
+            None => LateSockets::default(),
         };
         // must happen before the first DNS query for such a name
         if let Some(inherited) = self.inherited.take() {
-            inherited.complete(late);
+            inherited.complete(late.listeners);
         }
+        flows.inherit(late.flows);
         self.ownership.acquire();
         let (Some(handover_set), Some(dir)) = (&self.handover_set, &self.dir) else { return };
         if let Err(error) = handover_set.lock().write_pid() {
@@ -65,12 +73,16 @@ impl SidecarHotRestart {
                 return self.close();
             }
         };
+        let retained = async {
+            if keeps_connections(&control) { flows.handover.collect().await } else { Vec::new() }
+        };
         tokio::select! {
+            never = flows.handover.sweep() => match never {},
             () = drain.started() => {
                 self.close();
                 listener.remove();
             }
-            successor = listener.hand_over(handover_set) => {
+            successor = listener.hand_over(handover_set, retained) => {
                 tracing::info!(
                     pid = successor.pid,
                     "another process has taken over; draining and exiting"

@@ -76,8 +76,8 @@ impl RunningSidecar {
     /// After a takeover, serves the open connections until they end.
     pub(super) async fn finish_connections(&self) {
         self.begin_drain(DRAIN_NOTICE_PERIOD).await;
-        self.incoming.drain(Duration::MAX).await;
-        self.outgoing.drain(Duration::MAX).await;
+        self.incoming.finish().await;
+        self.outgoing.finish().await;
     }
 
     /// Tells clients to call other endpoints, and gives them the time `notice` for that.

@@ -51,7 +51,7 @@ fn open(addr: SocketAddr) -> io::Result<Socket> {
 }
 
 /// Requests buffers large enough for bursts that arrive while this thread is busy.
-fn enlarge_buffers(socket: &Socket) {
+pub(super) fn enlarge_buffers(socket: &Socket) {
     static WARNED: Once = Once::new();
     // the system silently caps the size, which is checked below
     let _ = (

@@ -58,6 +58,8 @@ pub(crate) enum FlowSource {
         socket: tokio::net::UdpSocket,
         /// A duplicate of it, for replies.
         replies: Arc<FlowReplySocket>,
+        /// Its address.
+        addr: SocketAddr,
     },
     /// The socket that captures traffic to virtual addresses.
     Transparent {
@@ -78,7 +80,8 @@ impl FlowSource {
     pub(crate) fn port(socket: UdpSocket) -> io::Result<Self> {
         socket.set_nonblocking(true)?;
         let replies = Arc::new(FlowReplySocket::Port(socket.try_clone()?));
-        Ok(Self::Port { socket: tokio::net::UdpSocket::from_std(socket)?, replies })
+        let addr = socket.local_addr()?;
+        Ok(Self::Port { socket: tokio::net::UdpSocket::from_std(socket)?, replies, addr })
     }
 
     /// Wraps the socket for captured traffic.
@@ -157,6 +160,14 @@ impl FlowSource {
                 Ok(socket)
             }
             (Self::Transparent { .. }, None) => Err(ErrorKind::AddrNotAvailable.into()),
+        }
+    }
+
+    /// The source and destination of a flow, which identify it among all listeners.
+    pub(crate) fn addresses(&self, key: FlowKey) -> (SocketAddr, SocketAddr) {
+        match self {
+            Self::Port { addr, .. } => (key.from, *addr),
+            Self::Transparent { .. } => (key.from, key.to.unwrap_or(key.from)),
         }
     }
 

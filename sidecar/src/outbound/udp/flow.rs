@@ -13,8 +13,8 @@ use crate::peer::StreamLease;
 use crate::quic_stream::{RelayEnd, RelayStream, StreamHalves};
 use crate::relay::{CapsuleWriter, FlowContext, FlowEnd, record_flow_end, relay_capsules};
 use crate::udp::{
-    FlowKey, FlowOutbox, FlowSink, FlowSlot, FlowSocket, FlowUplink, OutboxBudget, SentPayloads,
-    queue_payload,
+    FlowKey, FlowOutbox, FlowSink, FlowSlot, FlowSocket, FlowUplink, ForwardedDatagrams,
+    OutboxBudget, SentPayloads, queue_payload,
 };
 use bytes::BytesMut;
 use causeway_balance::EndpointFault;
@@ -30,13 +30,15 @@ use std::sync::atomic::AtomicU8;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{OwnedSemaphorePermit, SetOnce};
 use tokio::time::sleep;
 
 /// How long a failed or refused flow drops the application's datagrams.
 const REFUSAL_PERIOD: Duration = Duration::from_secs(1);
 /// The same if the server application was down; another endpoint may work.
 const SHORT_REFUSAL_PERIOD: Duration = Duration::from_millis(100);
+
+const LAST_REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
 const OPEN: u8 = 0;
 const REFUSING: u8 = 1;
@@ -47,6 +49,8 @@ const ENDED: u8 = 2;
 pub(super) struct OutboundFlow {
     pub(super) sink: Arc<FlowSink>,
     pub(super) outbox: FlowOutbox,
+    /// Set when another process has taken over the listener.
+    pub(super) forwarded: SetOnce<ForwardedDatagrams>,
     link: OnceLock<FlowUplink>,
     state: AtomicU8,
 }
@@ -57,6 +61,7 @@ impl OutboundFlow {
         Self {
             sink: Arc::new(FlowSink::new(socket, counts)),
             outbox: FlowOutbox::new(budget, SentPayloads::Retain),
+            forwarded: SetOnce::new(),
             link: OnceLock::new(),
             state: AtomicU8::new(OPEN),
         }
@@ -75,6 +80,13 @@ impl OutboundFlow {
                 queue_payload(framed.get(FLOW_PREFIX..).unwrap_or_default(), &self.outbox, counts)
             }
         }
+    }
+
+    /// Resolves when the process that has taken over the listener has exited.
+    async fn send_forwarded(&self) {
+        let datagrams = self.forwarded.wait().await;
+        Box::pin(datagrams.for_each(|framed| self.send(framed, Instant::now()))).await;
+        sleep(LAST_REPLY_TIMEOUT).await;
     }
 
     /// Marks the flow as accepted. Payloads use `link` from now on.
@@ -123,6 +135,7 @@ pub(super) async fn run_flow(
     let refusal_period = tokio::select! {
         () = outbound.admission.force_close.cancelled() => None,
         period = relay_flow(&outbound, &flow, &routes, key, &mut access) => period,
+        () = flow.send_forwarded() => None,
     };
     access.record_flow_counts(&flow.sink.counts);
     drop(access);

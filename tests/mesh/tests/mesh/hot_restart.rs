@@ -2,7 +2,8 @@
 
 use crate::traffic::{ConnectionLoad, echo, echoes, echoing, ended};
 use causeway_test_mesh::{Mesh, SOON, Service, wait_until};
-use std::net::TcpListener;
+use std::net::{TcpListener, UdpSocket};
+use std::time::Duration;
 
 #[test]
 fn a_sidecar_is_replaced_and_no_connection_is_refused() {
@@ -40,6 +41,47 @@ fn a_sidecar_is_replaced_and_no_connection_is_refused() {
     error.refused(&["is in use by process", &pay.process.pid().to_string()]);
     assert_eq!(pay.process.terminate(SOON).code(), Some(0), "{}", pay.process.tail());
     assert!(!pay.state_dir.join("handover.sock").exists());
+}
+
+#[test]
+fn udp_flows_keep_their_source_port_across_handovers() {
+    const GAME: &str = "game.shop:80/udp";
+    let socket = || {
+        let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
+        socket.set_read_timeout(Some(SOON)).unwrap();
+        socket
+    };
+    let mesh = Mesh::new("udp-handover");
+    let iad = mesh.cluster("iad").flag("--defaults", "0.3").start();
+    let server = socket();
+    let mut game = mesh.sidecar(&iad, "game").serve(GAME, server.local_addr().unwrap()).start();
+    let mut web = mesh.sidecar(&iad, "web").listen(GAME).start();
+    let addr = web.addr(GAME);
+    let exchange = |client: &UdpSocket, size| {
+        let mut buffer = vec![0; 1 << 16];
+        client.send_to(&buffer[..size], addr).unwrap();
+        let (received, source) = server.recv_from(&mut buffer).unwrap();
+        server.send_to(&buffer[..received], source).unwrap();
+        assert_eq!(client.recv_from(&mut buffer).unwrap(), (size, addr));
+        source
+    };
+    let mut flows = Vec::new();
+    let mut replaced = Vec::new();
+    for size in [0, 60_000] {
+        let client = socket();
+        flows.push((exchange(&client, 1), client));
+        replaced.extend([web.hot_restart(), game.hot_restart()]);
+        // a pause that would end a flow in a drain
+        flows[0].1.set_read_timeout(Some(Duration::from_secs(3))).unwrap();
+        assert!(flows[0].1.recv(&mut [0]).is_err());
+        for (source, client) in &flows {
+            assert_eq!(exchange(client, size), *source);
+        }
+    }
+    // without its process, a flow starts again and loses nothing
+    assert_eq!(replaced[0].terminate(SOON).code(), Some(0));
+    assert_ne!(exchange(&flows[0].1, 1), flows[0].0);
+    assert_eq!(exchange(&flows[1].1, 1), flows[1].0);
 }
 
 #[test]
