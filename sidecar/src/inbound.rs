@@ -22,6 +22,7 @@ mod end_user;
 mod http;
 mod identity_limit;
 mod load;
+mod member_callers;
 mod peers;
 mod plaintext;
 mod platform_callers;
@@ -37,6 +38,7 @@ pub(crate) use application::AppConnector;
 pub(crate) use end_user::EndUserVerifier;
 pub(crate) use identity_limit::IdentityCounts;
 pub(crate) use load::ApplicationLoad;
+pub(crate) use member_callers::MemberCallers;
 pub(crate) use plaintext::PlaintextProxy;
 pub(crate) use platform_callers::PlatformCallers;
 pub(crate) use silence_hold::SilenceHold;
@@ -98,6 +100,7 @@ pub(crate) struct InboundProxy {
     pub(crate) clients: ClientRateLimits,
     /// The platform's network policies, if the registry resolves addresses.
     pub(crate) callers: Option<PlatformCallers>,
+    pub(crate) members: MemberCallers,
     pub(crate) app: AppConnector,
     pub(crate) load: ApplicationLoad,
     pub(crate) config: InboundConfig,
@@ -267,6 +270,12 @@ async fn prepare_call(
     let Some(peer) = peer.sidecar() else { return };
     if inbound.redundancy.contains(&header.service) {
         peer.readers.flow_control().request_redundancy();
+    }
+    if let Some(service) = &header.member_of
+        && peer.member_ips.get().is_none()
+        && *inbound.defaults.borrow() >= Defaults::V0_3
+    {
+        Box::pin(inbound.members.prepare(peer, service)).await;
     }
     if let Some(callers) = &inbound.callers {
         let port = inbound.policy.borrow().application_port(&header.service, port_of(header));

@@ -5,15 +5,19 @@
 
 mod addresses;
 mod cache;
+mod member_view;
+mod members;
 mod resolver;
 
 pub(crate) use addresses::{AddressOrigin, KnownAddresses};
+pub(crate) use member_view::MemberFilter;
+pub(crate) use members::MemberClaim;
 pub(crate) use resolver::MeshNameResolver;
 
 use cache::{MissingNamePart, NameCache};
 use causeway_control::{EndpointLookupError, VipQueryError};
 use causeway_dns::MeshNameError;
-use causeway_model::{PortSet, ServiceName, Vip, VipName};
+use causeway_model::{ClusterName, PortSet, ServiceName, Vip, VipName, WorkloadId};
 use causeway_wire::view::{EndpointView, ServiceView};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use std::any::Any;
@@ -52,6 +56,11 @@ pub(crate) trait ServiceDirectory: Send + Sync + 'static {
         false
     }
 
+    /// The addresses of this workload, if it is that instance.
+    fn own_ips(&self, _cluster: &ClusterName, _instance: WorkloadId) -> Vec<IpAddr> {
+        Vec::new()
+    }
+
     /// Returns the virtual address of `name`, allocating one if needed.
     fn vip(&self, name: VipName) -> DirectoryFuture<Result<Vip, VipQueryError>>;
     /// Returns the name that owns `vip`.
@@ -77,6 +86,7 @@ pub(crate) struct ActiveName {
     pub(crate) vip: Vip,
     pub(crate) view: ServiceWatch,
     ports: Mutex<Option<(Arc<ServiceView>, PortSet)>>,
+    created: Instant,
     warmed: Mutex<Option<Instant>>,
     /// Why its virtual address must not be handed out, if so.
     unavailable_reason: Mutex<Option<Arc<str>>>,
@@ -92,6 +102,7 @@ impl ActiveName {
             vip,
             view,
             ports: Mutex::default(),
+            created: Instant::now(),
             warmed: Mutex::default(),
             unavailable_reason: Mutex::default(),
             requested: AtomicBool::new(false),

@@ -94,6 +94,9 @@ pub(crate) struct PeerConnection {
     pub(crate) platform_answer: OnceLock<(AddressWatch, tokio::time::Instant)>,
     /// A local client's addresses, once the registry has confirmed them.
     pub(crate) verified_ips: OnceLock<Vec<IpAddr>>,
+    /// Its virtual addresses as a member, and when their lookup began.
+    pub(crate) member_ips: OnceLock<[IpAddr; 2]>,
+    pub(crate) member_lookup: Mutex<Option<tokio::time::Instant>>,
     /// The identity in the form that policies use.
     pub(crate) caller: Caller,
     /// The identity in the form that the application gets.
@@ -195,6 +198,8 @@ impl PeerConnection {
             claimed_ip: hello.direct.first().map(SocketAddr::ip),
             platform_answer: OnceLock::new(),
             verified_ips: OnceLock::new(),
+            member_ips: OnceLock::new(),
+            member_lookup: Mutex::default(),
             protocol: hello.version.protocol,
             half_closed: HalfClosedStreams::default(),
             flows: FlowTable::default(),

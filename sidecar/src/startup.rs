@@ -331,6 +331,7 @@ async fn join(
         locality: config.locality(),
         weight: config.weight,
         overlay: direct,
+        member: config.member.clone(),
     };
     Ok(bootstrap(client, overlay.local_addr().ip(), &config.transport).await?)
 }

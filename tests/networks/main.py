@@ -14,6 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 import denials
 import federation
 import generated
+import members
 import path_choice
 import sharing
 import silence
@@ -21,6 +22,7 @@ from system import Failure, run
 
 TIMEOUT_SECONDS = 900
 SCENARIOS = path_choice.SCENARIOS | federation.SCENARIOS | sharing.SCENARIOS | denials.SCENARIOS
+SCENARIOS["members"] = members.test
 SILENCE = "silence-"
 UNTIMED = ("stable", "denial")
 

@@ -497,6 +497,7 @@ mod tests {
             older_keys: Box::default(),
             seq: 0,
             attached: true,
+            member: None,
         }
     }
 

@@ -175,6 +175,7 @@ mod tests {
             weight: 1,
             overlay: Vec::new(),
             former: Vec::new(),
+            member: None,
         }
         .into()
     }

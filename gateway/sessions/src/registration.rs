@@ -14,6 +14,9 @@ use std::time::Duration;
 /// How long to wait for this replica to apply a change it just proposed.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The format in which presence has member names.
+const MEMBER_FORMAT: u16 = 5;
+
 /// Where a sidecar's served ports come from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PortSource {
@@ -43,6 +46,14 @@ pub(crate) async fn register(
             too_old_message(sidecar, &served.name),
         ));
     }
+    if let Some(member) = &register.member
+        && let Some(older) =
+            catalog.gateways().find(|one| replica.registry.lacks_format(one.node, MEMBER_FORMAT))
+    {
+        let message =
+            format!("gateway {} cannot store --member {member}: upgrade it first", older.node);
+        return Err(RequestError::new(ReasonCode::MemberTooOld, message));
+    }
     drop(catalog);
     for served in &register.services {
         ensure_may_serve(replica, sidecar, served, source).await?;
@@ -71,6 +82,7 @@ pub(crate) async fn register(
         older_keys: sidecar.svid_keys.iter().skip(1).copied().collect(),
         seq: 0,
         attached: true,
+        member: register.member.clone(),
     };
     tracing::debug!(services = row.services.len(), weight = row.weight, "registering");
     Ok(workloads.attach(row)?)

@@ -468,6 +468,7 @@ impl<'h> SidecarSession<'h> {
                 offer.policy_digest = None;
                 offer.has_silent = false;
                 offer.scope = OfferScope::AllNames;
+                offer.listing = Default::default();
             }
         }
         if let Some(rules) = balancing

@@ -103,6 +103,7 @@ fn register(request: u32) -> Register {
         weight: 1,
         overlay: Vec::new(),
         former: Vec::new(),
+        member: None,
     }
 }
 

@@ -13,7 +13,7 @@ use crate::clusterset::{
 };
 use crate::events::EventRecorder;
 use crate::install_scope::{FIELD_MANAGER, InstallScope};
-use crate::labels::IMPORT_NAME;
+use crate::labels::{IMPORT_NAME, IMPORTED_LABEL};
 use crate::object_key::ObjectKey;
 use crate::reconcile::{LeaderContext, Reconcile, ReconcileError};
 use causeway_api::{PeerDescriptions, ServicePage, StatusResponse};
@@ -24,7 +24,7 @@ use k8s_openapi::jiff::Timestamp;
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams};
 use kube::core::{ApiResource, DynamicObject, GroupVersionKind};
 use kube::{Api, Client, Resource, ResourceExt};
-use objects::{ClusterSetImport, IMPORTED_LABEL, NAME_ANNOTATION, ProxyPorts};
+use objects::{ClusterSetImport, NAME_ANNOTATION, ProxyPorts};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};

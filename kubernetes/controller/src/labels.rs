@@ -8,3 +8,7 @@ pub(crate) const IMPORT_NAME: &str = "multicluster.kubernetes.io/service-name";
 pub(crate) const SOURCE_CLUSTER: &str = "multicluster.kubernetes.io/source-cluster";
 /// The value of [`causeway_inject::SIDECAR`] on the objects of an ingress.
 pub(crate) const INGRESS: &str = "ingress";
+/// Marks the EndpointSlices of headless Services.
+pub(crate) const HEADLESS: &str = "service.kubernetes.io/headless";
+/// Label on every object created for an import.
+pub(crate) const IMPORTED_LABEL: &str = "causeway.mesh/imported";

@@ -4,6 +4,7 @@
 
 mod declared;
 mod manual_slices;
+mod members;
 mod objects;
 mod proxies;
 mod routing;
@@ -254,6 +255,7 @@ impl PodServices {
         kind: &'static str,
         export: ExportMetadata,
     ) {
+        self.rerouted.insert(key.clone());
         let kinds = self.exported.entry(key).or_default();
         if kinds.insert(kind, export).is_none() && kinds.len() == 1 {
             self.touch_proxies();
@@ -266,6 +268,7 @@ impl PodServices {
         kinds.remove(kind);
         if kinds.is_empty() {
             self.exported.remove(key);
+            self.rerouted.insert(key.clone());
             self.stale.insert(key.clone());
             self.touch_proxies();
         }
@@ -459,6 +462,9 @@ impl PodServices {
             .ready_pods(key)
             .map(|(slice, pod)| slice.hints.get(pod).map(|hints| (pod.to_string(), hints.clone())));
         service.hints = hints.collect::<Option<_>>().unwrap_or_default();
+        if self.exported.contains_key(key) {
+            members::add_names(&mut service, known, &self.slices_of(key).collect::<Vec<_>>());
+        }
         Some(service)
     }
 

@@ -1,7 +1,7 @@
 //! What a platform reports about its services, instances and nodes: mainly their addresses.
 
 use crate::network_policy::{LabelSet, NetworkRules};
-use crate::{AccessMode, Label, PortKey, ServiceName};
+use crate::{AccessMode, Label, PortKey, ServiceAddressing, ServiceName};
 use ipnet::IpNet;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -50,6 +50,22 @@ pub struct PlatformService {
     pub node_local: bool,
     /// The clients that each instance is meant for.
     pub hints: BTreeMap<String, TopologyHints>,
+    /// Its ports that have names, if it is exported.
+    pub named_ports: Vec<(Label, PortKey)>,
+    /// What its clusterset name resolves to.
+    pub addressing: ServiceAddressing,
+    /// Its instances that have names of their own.
+    pub members: BTreeMap<Label, PlatformMember>,
+}
+
+/// An instance with a name of its own in a service.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PlatformMember {
+    /// Its `--instance` value.
+    pub instance: String,
+    /// Whether its name resolves.
+    pub published: bool,
 }
 
 /// The clients that should prefer an endpoint.

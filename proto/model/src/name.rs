@@ -5,6 +5,7 @@ use crate::ParseError;
 use crate::text::text_form;
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 use std::str::FromStr;
 use std::sync::Arc;
 
@@ -51,10 +52,23 @@ pub struct ClusterName(Label);
 
 impl ClusterName {
     const CLUSTERSET: &str = "causeway-clusterset";
+    const MEMBER_PREFIX: &str = "causeway-member-";
 
     /// In a [`crate::VipName`], it stands for all clusters that export the service.
     pub(crate) fn clusterset() -> Self {
         Self(Label(Self::CLUSTERSET.into()))
+    }
+
+    /// In a [`crate::VipName`], it stands for the member `host` of this cluster. Both names together
+    /// may be too long for a label, so it has their hash.
+    pub(crate) fn member(&self, host: &Label) -> Self {
+        let hash = Sha256::digest(format!("{host}.{self}"));
+        let hash = hash.iter().take(16).fold(0, |bits, byte| bits << 8 | u128::from(*byte));
+        Self(Label(format!("{}{hash:032x}", Self::MEMBER_PREFIX).into()))
+    }
+
+    pub(crate) fn is_member(&self) -> bool {
+        self.as_str().strip_prefix(Self::MEMBER_PREFIX).is_some_and(|hash| hash.len() == 32)
     }
 
     pub(crate) fn is_clusterset(&self) -> bool {

@@ -1,6 +1,6 @@
 //! Virtual addresses (VIPs), which applications connect to in order to reach a service.
 
-use crate::{ClusterName, ParseError, ServiceName};
+use crate::{ClusterName, MemberName, ParseError, ServiceName};
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -152,9 +152,20 @@ impl VipName {
         self.cluster.as_ref().is_some_and(ClusterName::is_clusterset)
     }
 
+    /// The name of one member of `service`. Earlier releases can store it, so looking it up does not
+    /// prevent a rollback.
+    pub fn member(service: ServiceName, member: &MemberName) -> Self {
+        Self { service, cluster: Some(member.cluster.member(&member.host)) }
+    }
+
+    /// Whether it is from [`Self::member`].
+    pub fn is_member(&self) -> bool {
+        self.cluster.as_ref().is_some_and(ClusterName::is_member)
+    }
+
     /// The only cluster that it leads to, if it names one.
     pub fn pinned_cluster(&self) -> Option<&ClusterName> {
-        self.cluster.as_ref().filter(|cluster| !cluster.is_clusterset())
+        self.cluster.as_ref().filter(|cluster| !cluster.is_clusterset() && !cluster.is_member())
     }
 }
 

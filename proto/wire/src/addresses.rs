@@ -10,7 +10,7 @@ pub use summary::{AddressBlock, AddressFlags, AddressListing, AddressSummary, Su
 use crate::codec::at_most;
 use crate::view::EndpointView;
 use causeway_model::network_policy::AllowedPorts;
-use causeway_model::{AccessMode, Locality, ServiceName, ServicePort, SpiffeId};
+use causeway_model::{AccessMode, Locality, ServiceName, ServicePort, Since, SpiffeId};
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, SocketAddr};
 
@@ -119,6 +119,9 @@ pub struct Placement {
     /// Whether they limit what it may call. Only a gateway that has sent a placement applies those
     /// limits to services.
     pub restricts_egress: bool,
+    /// The services in which it has a name of its own.
+    #[serde(default, with = "Since::<5>")]
+    pub member_of: Vec<ServiceName>,
 }
 
 /// How the receiving workload must balance a service. Sent before the service.

@@ -23,7 +23,7 @@ use crate::telemetry::details::TrafficDetails;
 use crate::telemetry::outside::OutsideReport;
 use crate::view::VersionInfo;
 use causeway_model::{
-    ClusterId, DryRunRefusal, Health, Locality, PortSet, Revision, ServiceName, Since, Vip,
+    ClusterId, DryRunRefusal, Health, Label, Locality, PortSet, Revision, ServiceName, Since, Vip,
     VipName, WorkloadId, format,
 };
 use serde::{Deserialize, Serialize};
@@ -87,6 +87,8 @@ pub const MESH_EDGES: u16 = 9;
 pub const INCARNATIONS: u16 = 10;
 /// The first protocol version whose offers have a [`PolicyDigest`](crate::view::PolicyDigest).
 pub const POLICY_DIGESTS: u16 = 10;
+/// The first protocol version in which endpoints can have names.
+pub const MEMBER_NAMES: u16 = 10;
 
 /// From [`ADDRESSES`] on, the protocol version and the format version advance together.
 const FORMAT_OFFSET: u16 = ADDRESSES - format::BASELINE;
@@ -204,6 +206,9 @@ pub struct Register {
     /// Services that it has stopped serving, the latest first. Their open calls need policies.
     #[serde(with = "Since::<5>")]
     pub former: Vec<ServiceName>,
+    /// Its own name in each of its services.
+    #[serde(with = "Since::<5>")]
+    pub member: Option<Label>,
 }
 
 /// Reports the health of a served service.

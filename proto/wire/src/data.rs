@@ -15,7 +15,7 @@ use crate::cid::Cid;
 use crate::codec::messages;
 use crate::datagram::FlowId;
 use crate::view::VersionInfo;
-use causeway_model::{ClusterId, Locality, Protocol, ServiceName, WorkloadId};
+use causeway_model::{ClusterId, Locality, Protocol, ServiceName, Since, WorkloadId};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::net::SocketAddr;
@@ -149,6 +149,9 @@ pub struct StreamHeader {
     /// How long the caller waits for the [`StreamAnswer`], in milliseconds; 0 means no limit.
     /// Request timeouts are in the request head instead.
     pub deadline_ms: u32,
+    /// A service in which the caller claims to have a name. From version [`STREAM_CREDIT`].
+    #[serde(with = "Since::<5>")]
+    pub member_of: Option<ServiceName>,
 }
 
 /// Follows the header of a UDP flow.

@@ -14,7 +14,9 @@ use crate::evacuation::PeerEvacuations;
 use crate::federation::{
     HaveStatements, JoinFederation, MemberRoutes, StatementBatch, StatementDigest, WantStatements,
 };
-use crate::view::{BundleView, EndpointView, ExportSummary, PolicyDigest, Refusal, VersionInfo};
+use crate::view::{
+    BundleView, EndpointView, ExportSummary, NameListing, PolicyDigest, Refusal, VersionInfo,
+};
 use causeway_model::{
     ClusterFacts, ClusterId, Epoch, GatewayFacts, NodeId, Revision, ServiceHandle, ServiceName,
     Since, WorkloadId,
@@ -187,6 +189,9 @@ pub struct Endpoints {
     /// See [`Offer::has_silent`](crate::view::Offer::has_silent).
     #[serde(with = "Since::<5>")]
     pub has_silent: bool,
+    /// The names of its ports and members.
+    #[serde(with = "Since::<5>")]
+    pub listing: NameListing,
 }
 
 /// All instances in the receiver's cluster that the sender's workloads are connected to. Replaces

@@ -1,10 +1,11 @@
 //! Offers, endpoints, trust bundles and other types shared by the control and link protocols.
 
 use crate::cid::Cid;
+use crate::codec::at_most;
 use causeway_model::{
-    ClusterFacts, ClusterId, Epoch, EvacuatedShares, Health, Locality, MaybeKnown, PortSet,
-    ReasonCode, Revision, Revocation, RouteName, ServiceHandle, ServiceName, Since, SpiffeId,
-    TrustDomain, WorkloadId,
+    ClusterFacts, ClusterId, Epoch, EvacuatedShares, Health, Label, Locality, MAX_MEMBERS,
+    MaybeKnown, PortKey, PortSet, ReasonCode, Revision, Revocation, RouteName, ServiceAddressing,
+    ServiceHandle, ServiceName, Since, SpiffeId, TrustDomain, WorkloadId,
 };
 use serde::{Deserialize, Serialize};
 use std::sync::OnceLock;
@@ -67,6 +68,37 @@ pub struct Offer {
     /// Which names of the service lead to it.
     #[serde(default, with = "Since::<5>")]
     pub scope: OfferScope,
+    /// The names of its ports and members.
+    #[serde(default, with = "Since::<5>")]
+    pub listing: NameListing,
+}
+
+/// What DNS says about one cluster's offer, besides its address.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct NameListing {
+    /// The linked cluster has not sent it yet.
+    pub is_pending: bool,
+    /// What the clusterset name resolves to.
+    pub addressing: ServiceAddressing,
+    /// The ports that have names.
+    #[serde(deserialize_with = "at_most::<_, _, { PortSet::MAX }>")]
+    pub named_ports: Vec<(Label, PortKey)>,
+    /// The endpoints that have names.
+    #[serde(deserialize_with = "at_most::<_, _, MAX_MEMBERS>")]
+    pub members: Vec<MemberView>,
+}
+
+/// An endpoint with a name of its own.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct MemberView {
+    /// Its name in its cluster.
+    pub host: Label,
+    /// Whether the platform has named it, and not its own configuration.
+    pub is_pod: bool,
+    /// Whether the service's name resolves to it. The name of a pod resolves only then.
+    pub is_published: bool,
+    /// Its sidecar, while that runs.
+    pub endpoint: Option<EndpointView>,
 }
 
 /// The names that lead to an offer, besides the one that is pinned to its cluster.

@@ -124,6 +124,8 @@ pub struct Inventory {
     instance_addresses: OwnerIndex<IpAddr, Arc<str>>,
     host_ports: OwnerIndex<u16, Arc<str>>,
     node_addresses: OwnerIndex<IpAddr, String>,
+    /// The services in which each instance is a member.
+    memberships: BTreeMap<String, BTreeSet<ServiceName>>,
     summary: AddressSummary,
 }
 
@@ -144,6 +146,7 @@ impl Inventory {
             instance_addresses: OwnerIndex::default(),
             host_ports: OwnerIndex::default(),
             node_addresses: OwnerIndex::default(),
+            memberships: BTreeMap::new(),
             summary: AddressSummary::default(),
         }
     }
@@ -202,12 +205,40 @@ impl Inventory {
         change: &mut InventoryChange,
     ) {
         let (addresses, ports) = frontends(service.as_ref());
+        self.index_members(name, service.as_ref(), change);
         let before = replace(&mut self.services, name.clone(), service);
         let (old_addresses, old_ports) = frontends(before.as_ref());
         self.service_addresses.update(name, &old_addresses, &addresses);
         self.node_ports.update(name, &old_ports, &ports);
         change.addresses.extend(old_addresses.into_iter().chain(addresses));
         change.ports.extend(old_ports.into_iter().chain(ports));
+    }
+
+    fn index_members(
+        &mut self,
+        name: &ServiceName,
+        service: Option<&ListedService>,
+        change: &mut InventoryChange,
+    ) {
+        let instances = |service: Option<&ListedService>| -> BTreeSet<String> {
+            let members = service.into_iter().flat_map(|service| service.platform.members.values());
+            members.map(|member| member.instance.clone()).collect()
+        };
+        let after = instances(service);
+        for instance in &instances(self.services.get(name)) ^ &after {
+            let services = self.memberships.entry(instance.clone()).or_default();
+            if after.contains(&instance) {
+                services.insert(name.clone());
+            } else if services.remove(name) && services.is_empty() {
+                self.memberships.remove(&instance);
+            }
+            change.instances.insert(instance);
+        }
+    }
+
+    /// The services in which `instance` has a name of its own.
+    pub fn memberships(&self, instance: &str) -> impl Iterator<Item = &ServiceName> {
+        self.memberships.get(instance).into_iter().flatten()
     }
 
     fn set_instance(

@@ -4,7 +4,7 @@ use crate::offer_validation::check_locality;
 use causeway_model::{ClusterId, ServiceHandle};
 use causeway_wire::cid::CidKind;
 use causeway_wire::link::{Endpoints, MAX_LINK_ENDPOINTS};
-use causeway_wire::view::{EndpointView, PolicyDigest};
+use causeway_wire::view::{EndpointView, NameListing, PolicyDigest};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Valid endpoint weights.
@@ -60,7 +60,11 @@ impl EndpointCache {
             // equal
             .map(|endpoint| EndpointView { cid: endpoint.cid.with_random(0), ..endpoint })
             .collect();
-        let accepted = Endpoints { endpoints, ..frame };
+        let mut accepted = Endpoints { endpoints, ..frame };
+        accepted.listing.is_pending = false;
+        for member in &mut accepted.listing.members {
+            member.endpoint.take_if(|endpoint| !self.is_acceptable(endpoint));
+        }
         let change = EndpointChange {
             changed: self.cached.get(&frame.handle) != Some(&accepted),
             dropped: count - accepted.endpoints.len(),
@@ -83,6 +87,14 @@ impl EndpointCache {
     /// Whether the peer expects a silent endpoint of `handle` to return.
     pub fn has_silent(&self, handle: ServiceHandle) -> bool {
         self.cached.get(&handle).is_some_and(|cached| cached.has_silent)
+    }
+
+    /// The names that came with the endpoints of `handle`.
+    pub fn listing(&self, handle: ServiceHandle) -> NameListing {
+        match self.cached.get(&handle) {
+            Some(cached) => cached.listing.clone(),
+            None => NameListing { is_pending: true, ..NameListing::default() },
+        }
     }
 
     fn is_acceptable(&self, endpoint: &EndpointView) -> bool {
@@ -126,7 +138,13 @@ mod tests {
     }
 
     fn told(endpoints: Vec<EndpointView>) -> Endpoints {
-        Endpoints { handle: ServiceHandle(1), endpoints, policy_digest: None, has_silent: false }
+        Endpoints {
+            handle: ServiceHandle(1),
+            endpoints,
+            policy_digest: None,
+            has_silent: false,
+            listing: Default::default(),
+        }
     }
 
     #[test]

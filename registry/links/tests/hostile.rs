@@ -349,6 +349,7 @@ fn told(cluster: &ClusterFacts, healthy: u32, port: &str) -> Offer {
         policy_digest: None,
         has_silent: false,
         scope: Default::default(),
+        listing: Default::default(),
     }
 }
 

@@ -1,6 +1,8 @@
 //! A workload's row, its limits and the errors for exceeding them.
 
-use causeway_model::{Health, Locality, PortSet, ReasonCode, ServiceName, SpiffeId, WorkloadId};
+use causeway_model::{
+    Health, Label, Locality, PortSet, ReasonCode, ServiceName, Since, SpiffeId, WorkloadId,
+};
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, SocketAddr};
 
@@ -43,6 +45,9 @@ pub struct WorkloadRow {
     pub seq: u64,
     /// Whether the owner has a control connection to it. The owning gateway sets it, like `seq`.
     pub attached: bool,
+    /// Its own name in each of its services.
+    #[serde(with = "Since::<5>")]
+    pub member: Option<Label>,
 }
 
 /// Why a row was not accepted.
@@ -195,7 +200,8 @@ impl WorkloadRow {
         let texts = text(identity)
             + text(self.locality.region.len())
             + text(self.locality.zone.len())
-            + text(self.release.len());
+            + text(self.release.len())
+            + self.member.as_ref().map_or(0, |name| text(name.as_str().len()));
         // assume the maximum, because keys are added after validation
         let keys = self.svid_key.len() * (1 + Self::MAX_OLDER_KEYS) + INTEGER;
         // workload, weight, seq, attached, and the lengths of the two other lists
@@ -253,6 +259,7 @@ impl WorkloadRow {
             && self.identity == other.identity
             && self.locality == other.locality
             && self.weight == other.weight
+            && self.member == other.member
             && self.overlay == other.overlay
             && self.release == other.release
     }
@@ -282,6 +289,7 @@ pub(crate) mod tests {
             older_keys: Box::default(),
             seq: 0,
             attached: false,
+            member: None,
         }
     }
 

@@ -38,6 +38,7 @@ fn row(number: u64) -> WorkloadRow {
         older_keys: Box::default(),
         seq: number,
         attached: true,
+        member: None,
     }
 }
 

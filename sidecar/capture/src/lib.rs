@@ -41,5 +41,9 @@ pub use install::{CaptureChanges, CaptureFinding, inspect, install, install_once
 pub use original_dst::original_destination;
 pub use plan::CapturePlan;
 pub use reply::ReplySocket;
+pub use socket::has_local_route;
 pub use source_selector::SourceSelector;
-pub use transparent::{RedirectedBatch, RedirectedDatagram, TransparentUdp, bind_transparent};
+pub use transparent::{
+    RedirectedBatch, RedirectedDatagram, TransparentUdp, bind_translated, bind_transparent,
+    send_from,
+};

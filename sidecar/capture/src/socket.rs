@@ -6,7 +6,7 @@ use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 
 /// UDP receive buffer in bytes: 100 ms at 300 Mbit/s. The kernel caps it at `net.core.rmem_max`.
-const RECEIVE_BUFFER: usize = 4 << 20;
+pub(crate) const RECEIVE_BUFFER: usize = 4 << 20;
 /// A smaller buffer loses datagrams in bursts.
 const MIN_RECEIVE_BUFFER: usize = 1 << 20;
 
@@ -43,7 +43,7 @@ pub(crate) fn bind_virtual(socket: &Socket, addr: SocketAddr) -> Result<(), Capt
 }
 
 /// Whether the route to `addr` has a loopback source, as the local route does. Sends nothing.
-fn has_local_route(addr: SocketAddr) -> bool {
+pub fn has_local_route(addr: SocketAddr) -> bool {
     let source = || {
         let socket = Socket::new(Domain::for_address(addr), Type::DGRAM, Some(Protocol::UDP))?;
         socket.connect(&SocketAddr::new(addr.ip(), 9).into())?;

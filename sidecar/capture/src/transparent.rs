@@ -1,14 +1,14 @@
-//! The TPROXY socket that receives all redirected datagrams.
+//! The socket that receives all redirected datagrams, with TPROXY or with NAT.
 
 mod batch;
 
 pub use batch::{RedirectedBatch, RedirectedDatagram};
 
 use crate::error::CaptureSocketError;
-use crate::socket::{bind, grow_receive_buffer, open};
-use socket2::{Domain, Socket, Type};
-use std::io;
-use std::net::{SocketAddr, UdpSocket};
+use crate::socket::{RECEIVE_BUFFER, bind, grow_receive_buffer, open};
+use socket2::{Domain, MsgHdr, SockRef, Socket, Type};
+use std::io::{self, IoSlice};
+use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::os::fd::{AsFd, BorrowedFd};
 use tokio::io::Interest;
 
@@ -76,6 +76,52 @@ pub fn bind_transparent(addr: SocketAddr) -> Result<UdpSocket, CaptureSocketErro
     grow_receive_buffer(&socket, addr);
     bind(&socket, addr)?;
     Ok(socket.into())
+}
+
+/// Binds the socket for a [`TransparentUdp`] without a privilege, for the rules that translate the
+/// port. `addr` is a wildcard address, of which it gets only this host's datagrams.
+///
+/// # Errors
+/// The port is in use, or the kernel does not show marks to this user.
+pub fn bind_translated(addr: SocketAddr) -> io::Result<UdpSocket> {
+    let socket = open(addr, Type::DGRAM).map_err(io::Error::other)?;
+    socket.set_reuse_address(false)?;
+    socket.bind_device(Some(b"lo"))?;
+    if addr.is_ipv6() {
+        socket.set_freebind_v6(true)?;
+    }
+    batch::enable_original_destination(socket.as_fd(), addr.is_ipv4())?;
+    batch::enable_marks(socket.as_fd())?;
+    // the limit is the node's, so a warning in each pod would not help
+    let _ = socket.set_recv_buffer_size(RECEIVE_BUFFER);
+    socket.bind(&addr.into())?;
+    Ok(socket.into())
+}
+
+/// Replies on a socket from [`bind_translated`], from the virtual address `from`.
+///
+/// # Errors
+/// The OS error.
+pub fn send_from(
+    socket: &UdpSocket,
+    from: IpAddr,
+    payload: &[u8],
+    to: SocketAddr,
+) -> io::Result<()> {
+    // `in_pktinfo` and `in6_pktinfo`, without an interface
+    let (level, kind, info) = match from {
+        IpAddr::V4(ip) => (libc::SOL_IP, libc::IP_PKTINFO, [[0; 4], ip.octets(), [0; 4]].concat()),
+        IpAddr::V6(ip) => {
+            (libc::SOL_IPV6, libc::IPV6_PKTINFO, [&ip.octets()[..], &[0; 4]].concat())
+        }
+    };
+    let length = size_of::<libc::cmsghdr>() + info.len();
+    let control =
+        [&length.to_ne_bytes()[..], &level.to_ne_bytes(), &kind.to_ne_bytes(), &info].concat();
+    let to = to.into();
+    let buffers = [IoSlice::new(payload)];
+    let message = MsgHdr::new().with_addr(&to).with_buffers(&buffers).with_control(&control);
+    SockRef::from(socket).sendmsg(&message, 0).map(drop)
 }
 
 fn set_transparent(socket: &Socket, addr: SocketAddr) -> Result<(), CaptureSocketError> {

@@ -12,7 +12,7 @@ use crate::probe::ProbeSource;
 use crate::spec::{ListenSpec, ServeSpec};
 use crate::workers::WorkersConfig;
 use causeway_control::METADATA_SERVICE;
-use causeway_model::{Locality, PortSet, ServiceName};
+use causeway_model::{Label, Locality, PortSet, ServiceName};
 use causeway_otlp::{OtlpConfig, Sampler};
 use causeway_runtime::config::PodUse::{Annotation, Reserved};
 use causeway_runtime::config::setting::{
@@ -90,6 +90,10 @@ settings! {
         pub zone: Option<String> = optional("ZONE").basic(),
         /// Load balancing weight among the service's endpoints, 1 to 1000.
         pub weight: u16 = value("N", 100).basic().range(1, 1000),
+        /// This instance's own name in its services, such as db-0.
+        ///
+        /// Clients reach only this instance as NAME.CLUSTER.SERVICE.NAMESPACE.svc.clusterset.local.
+        pub member: Option<Label> = optional("NAME").in_pods(Reserved),
         /// Time for connections to finish on shutdown, at most 1h.
         pub drain: ConfigDuration = duration(secs(15))
             .basic()

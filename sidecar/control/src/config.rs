@@ -4,7 +4,7 @@ use crate::cluster_names::ClusterNames;
 use crate::credential::JoinCredential;
 use crate::dry_runs::DryRunBuffer;
 use crate::metrics::ClientMetrics;
-use causeway_model::Locality;
+use causeway_model::{Label, Locality};
 use causeway_runtime::files::DirLock;
 use causeway_telemetry::TrafficSink;
 use causeway_wire::control::EgressPolicies;
@@ -33,6 +33,8 @@ pub struct WorkloadConfig {
     pub locality: Option<Locality>,
     /// Load balancing weight, 1 to 1000. Zero counts as 1.
     pub weight: u16,
+    /// Its own name in its services.
+    pub member: Option<Label>,
     /// Addresses at which sidecars of the same cluster can reach it directly. Only the first 8 are
     /// advertised.
     pub overlay: Vec<SocketAddr>,

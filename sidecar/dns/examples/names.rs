@@ -25,7 +25,12 @@ impl MeshNames for Thousand {
             return None;
         }
         let vip = Vip::new(number + 1)?;
-        Some(ResolvedVip { vip, ports: self.ports.clone(), is_local: true })
+        Some(ResolvedVip {
+            vip,
+            ports: self.ports.clone(),
+            is_local: true,
+            details: Default::default(),
+        })
     }
 
     fn resolve(

@@ -180,7 +180,7 @@ impl DnsHandler {
             ZoneNode::Reverse(vip) => self
                 .names
                 .name_of(vip)
-                .map(|name| ZoneLookup::Reverse(Ok(name)))
+                .map(|name| self.reverse(Ok(name)))
                 .ok_or(DnsLookup::Reverse(vip)),
             ZoneNode::Service(name, ports) => match self.names.cached(&name) {
                 Some(resolved) => Ok(ZoneLookup::Service(Ok(resolved), ports)),
@@ -190,6 +190,16 @@ impl DnsHandler {
                 None => Err(DnsLookup::Service(name)),
             },
             owner => Ok(ZoneLookup::Fixed(owner)),
+        }
+    }
+
+    fn reverse(&self, name: Result<VipName, MeshNameError>) -> ZoneLookup {
+        match name {
+            Ok(name) if name.is_member() => {
+                let member = self.names.member_of(&name);
+                ZoneLookup::ReverseMember(name, member)
+            }
+            other => ZoneLookup::Reverse(other),
         }
     }
 
@@ -438,7 +448,7 @@ impl DnsHandler {
         let name =
             resolve.await.unwrap_or_else(|_| Err(self.timeout_error(&question.name.to_string())));
         match self.zones.find(&question.name) {
-            Some((zone, _)) => self.writer.write(question, zone, &ZoneLookup::Reverse(name), out),
+            Some((zone, _)) => self.writer.write(question, zone, &self.reverse(name), out),
             None => self.refuse(question, ResponseCode::ServFail, None, out),
         }
     }

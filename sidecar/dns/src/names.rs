@@ -1,6 +1,6 @@
 //! The interface through which the server looks up mesh names.
 
-use causeway_model::{PortSet, Vip, VipName};
+use causeway_model::{Label, MemberName, PortKey, PortSet, Vip, VipName};
 use std::future::Future;
 use std::net::IpAddr;
 use std::pin::Pin;
@@ -14,6 +14,28 @@ pub struct ResolvedVip {
     pub ports: PortSet,
     /// Whether the service is in this cluster. Kubernetes names refer only to local services.
     pub is_local: bool,
+    /// What else the clusterset zone says about it.
+    pub details: NameDetails,
+}
+
+/// The ports and members of a name in the clusterset zone.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NameDetails {
+    /// The ports that have names.
+    pub named_ports: Vec<(Label, PortKey)>,
+    /// If there are any, their addresses replace that of the name.
+    pub members: Vec<ResolvedMember>,
+}
+
+/// A member of a service.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ResolvedMember {
+    /// Its name.
+    pub name: MemberName,
+    /// Its virtual address.
+    pub vip: Vip,
+    /// If it is the client itself, the addresses that it can bind and recognize. They replace `vip`.
+    pub own_ips: Vec<IpAddr>,
 }
 
 /// Why a name could not be resolved.
@@ -70,6 +92,12 @@ pub trait MeshNames: Send + Sync + 'static {
     /// Defaults to `None`.
     fn name_of(&self, vip: Vip) -> Option<VipName> {
         let _ = vip;
+        None
+    }
+
+    /// The member that `name` stands for, after a reverse lookup has returned it. Must not block.
+    fn member_of(&self, name: &VipName) -> Option<MemberName> {
+        let _ = name;
         None
     }
 

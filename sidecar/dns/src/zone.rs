@@ -11,7 +11,8 @@ pub(crate) use kubernetes::KubernetesName;
 use crate::config::{clusterset_zone, zone};
 use crate::question::wire_len;
 use causeway_model::{
-    ClusterName, Label, Protocol, ServiceName, ServicePort, Vip, VipName, VipRange,
+    ClusterName, Label, MemberName, PortKey, Protocol, ServiceName, ServicePort, Vip, VipName,
+    VipRange,
 };
 use hickory_proto::rr::Name;
 use std::str::FromStr;
@@ -37,39 +38,42 @@ pub(crate) enum ZoneNode {
 }
 
 /// The service ports that an SRV name selects (RFC 2782).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SrvPorts {
     /// True for `_udp`, false for `_tcp`.
     udp: bool,
     selector: SrvPortSelector,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 enum SrvPortSelector {
     /// `_tcp` alone, an empty non-terminal.
     All,
-    /// Ports have no names, so the declared protocol serves as one.
-    ByProtocol(Protocol),
+    /// The name of a port, or its declared protocol.
+    ByName(Label),
     ByNumber(u16),
 }
 
 impl SrvPorts {
-    pub(crate) fn matches(self, port: ServicePort) -> bool {
-        let selector = match self.selector {
+    pub(crate) fn matches(&self, port: ServicePort, names: &[(Label, PortKey)]) -> bool {
+        let selector = match &self.selector {
             SrvPortSelector::All => true,
-            SrvPortSelector::ByProtocol(protocol) => port.protocol == protocol,
-            SrvPortSelector::ByNumber(number) => port.port == number,
+            SrvPortSelector::ByName(name) => {
+                names.contains(&(name.clone(), port.key()))
+                    || name.as_str().parse() == Ok(port.protocol)
+            }
+            SrvPortSelector::ByNumber(number) => port.port == *number,
         };
         selector && self.udp == (port.protocol == Protocol::Udp)
     }
 
     /// Whether the name selects ports, rather than being an empty non-terminal.
-    pub(crate) fn is_leaf(self) -> bool {
+    pub(crate) fn is_leaf(&self) -> bool {
         self.selector != SrvPortSelector::All
     }
 
     /// The number of labels before the service name.
-    pub(crate) fn labels(self) -> usize {
+    pub(crate) fn labels(&self) -> usize {
         if self.is_leaf() { 2 } else { 1 }
     }
 
@@ -91,10 +95,7 @@ impl SrvPorts {
 
 impl SrvPortSelector {
     fn read(port: &str) -> Option<Self> {
-        if let Ok(protocol) = port.parse() {
-            return Some(Self::ByProtocol(protocol));
-        }
-        let number = port.parse::<u16>().ok()?;
+        let Ok(number) = port.parse::<u16>() else { return port.parse().ok().map(Self::ByName) };
         // Accept only the canonical spelling of a number.
         (number.to_string() == port).then_some(Self::ByNumber(number))
     }
@@ -200,6 +201,11 @@ fn mesh_owner(labels: &[&[u8]]) -> ZoneNode {
         [service, namespace, at, cluster] if at.eq_ignore_ascii_case(b"at") => {
             service_owner(ports, service, namespace, Some(cluster))
         }
+        [host, service, namespace, at, cluster]
+            if ports.is_empty() && at.eq_ignore_ascii_case(b"at") =>
+        {
+            member_owner(host, cluster, service, namespace)
+        }
         _ => ZoneNode::NonExistent,
     }
 }
@@ -229,8 +235,21 @@ fn clusterset_owner(labels: &[&[u8]]) -> ZoneNode {
                 other => other,
             }
         }
+        [host, cluster, service, namespace, svc]
+            if ports.is_empty() && svc.eq_ignore_ascii_case(b"svc") =>
+        {
+            member_owner(host, cluster, service, namespace)
+        }
         _ => ZoneNode::NonExistent,
     }
+}
+
+fn member_owner(host: &[u8], cluster: &[u8], service: &[u8], namespace: &[u8]) -> ZoneNode {
+    let name = || {
+        let member = MemberName { host: parse(host)?, cluster: parse(cluster)? };
+        Some(VipName::member(ServiceName::new(parse(service)?, parse(namespace)?), &member))
+    };
+    name().map_or(ZoneNode::NonExistent, |name| ZoneNode::Service(name, None))
 }
 
 fn split_ports<'a, 'b>(labels: &'b [&'a [u8]]) -> (&'b [&'a [u8]], &'b [&'a [u8]]) {
@@ -273,6 +292,11 @@ fn parse<T: FromStr>(label: &[u8]) -> Option<T> {
         Ok(label) if !label.bytes().any(|byte| byte.is_ascii_uppercase()) => label.parse().ok(),
         _ => text(label)?.parse().ok(),
     }
+}
+
+/// The name of `member`, below the clusterset name of its `service`.
+fn member_name(member: &MemberName, service: &Name) -> Option<Name> {
+    zone([member.host.as_str(), member.cluster.as_str()]).append_domain(service).ok()
 }
 
 /// The PTR target for `name`.
@@ -320,10 +344,13 @@ mod tests {
 
     #[test]
     fn underscore_labels_select_ports() {
-        let http = SrvPortSelector::ByProtocol(Protocol::Http);
-        assert_eq!(owner("_http._tcp.pay.shop.mesh."), ports("pay.shop", false, http));
-        assert_eq!(owner("_HTTP._TCP.pay.shop.mesh."), ports("pay.shop", false, http));
-        assert_eq!(owner("_http._tcp.pay.shop.at.phx.mesh."), ports("pay.shop@phx", false, http));
+        let http = SrvPortSelector::ByName("http".parse().unwrap());
+        assert_eq!(owner("_http._tcp.pay.shop.mesh."), ports("pay.shop", false, http.clone()));
+        assert_eq!(owner("_HTTP._TCP.pay.shop.mesh."), ports("pay.shop", false, http.clone()));
+        assert_eq!(
+            owner("_http._tcp.pay.shop.at.phx.mesh."),
+            ports("pay.shop@phx", false, http.clone())
+        );
         assert_eq!(
             owner("_http._tcp.pay.shop.svc.clusterset.local."),
             ports("pay.shop@causeway-clusterset", false, http)
@@ -333,12 +360,7 @@ mod tests {
             ports("pay.shop", true, SrvPortSelector::ByNumber(53))
         );
         assert_eq!(owner("_udp.pay.shop.mesh."), ports("pay.shop", true, SrvPortSelector::All));
-        for nothing in [
-            "_http.pay.shop.mesh.",
-            "_053._udp.pay.shop.mesh.",
-            "_x._tcp.pay.shop.mesh.",
-            "_tcp.mesh.",
-        ] {
+        for nothing in ["_http.pay.shop.mesh.", "_053._udp.pay.shop.mesh.", "_tcp.mesh."] {
             assert_eq!(owner(nothing), Some(ZoneNode::NonExistent), "{nothing}");
         }
         assert_eq!(owner("_a._http._tcp.pay.shop.mesh."), Some(ZoneNode::NonExistent));

@@ -77,6 +77,11 @@ impl<'a> InboundCall<'a> {
 
     /// The addresses that the application sees for a meshed caller; empty for the default source.
     pub(super) fn source_ips(&self) -> &'a [IpAddr] {
+        if let InboundCaller::Meshed(peer, StreamHeader { member_of: Some(_), .. }) = self.caller
+            && let Some(ips) = peer.member_ips.get()
+        {
+            return ips;
+        }
         match (self.caller, self.inbound.config.source_address) {
             (InboundCaller::Meshed(peer, _), SourceAddressMode::Client) => peer.source_ips(),
             _ => &[],

@@ -2,9 +2,10 @@
 
 use super::NameTable;
 use super::addresses::KnownAddresses;
+use super::members::{self, MemberClaim};
 use crate::egress::ResolvedHosts;
-use causeway_dns::{MeshNameError, MeshNames, ResolvedVip};
-use causeway_model::{Vip, VipName};
+use causeway_dns::{MeshNameError, MeshNames, NameDetails, ResolvedVip};
+use causeway_model::{MemberName, Vip, VipName};
 use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -45,6 +46,11 @@ impl MeshNameResolver {
         let _ = self.names.set(Arc::clone(names));
     }
 
+    /// The address of a caller, once its claim is confirmed. `None` without virtual addresses.
+    pub(crate) async fn address_of(&self, claim: MemberClaim<'_>) -> Option<Vip> {
+        claim.verify(self.names.get()?).await
+    }
+
     /// The Kubernetes addresses of services.
     pub(crate) fn addresses(&self) -> KnownAddresses {
         self.addresses.clone()
@@ -68,7 +74,12 @@ impl MeshNames for MeshNameResolver {
             return None;
         }
         names.warm(&known);
-        Some(ResolvedVip { vip: known.vip, ports, is_local: known.is_local() })
+        let details = if has_details(name) {
+            members::cached_details(names, &known)?
+        } else {
+            NameDetails::default()
+        };
+        Some(ResolvedVip { vip: known.vip, ports, is_local: known.is_local(), details })
     }
 
     fn has_appeared(&self, name: &VipName) -> bool {
@@ -120,12 +131,33 @@ impl MeshNames for MeshNameResolver {
                 return Err(MeshNameError::Unavailable(why.to_string()));
             }
             names.warm(&found);
-            Ok(ResolvedVip { vip: found.vip, ports, is_local: found.is_local() })
+            let details = if has_details(&name) {
+                members::details(names, &found).await?
+            } else {
+                NameDetails::default()
+            };
+            Ok(ResolvedVip { vip: found.vip, ports, is_local: found.is_local(), details })
         })
     }
 
     fn resolve_name_of(&self, vip: Vip) -> ResolveFuture<VipName> {
         let names = Arc::clone(&self.names);
-        Box::pin(async move { names.wait().await.name_of(vip).await })
+        Box::pin(async move {
+            let names = names.wait().await;
+            let name = names.name_of(vip).await?;
+            if name.is_member() {
+                names.find(name.clone()).await?;
+            }
+            Ok(name)
+        })
     }
+
+    fn member_of(&self, name: &VipName) -> Option<MemberName> {
+        let known = self.names.get()?.table().by_name(name)?;
+        members::member_of(&known)
+    }
+}
+
+fn has_details(name: &VipName) -> bool {
+    name.is_clusterset() || name.is_member()
 }

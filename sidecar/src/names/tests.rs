@@ -105,6 +105,7 @@ fn view(service: &str, offers: &[&str]) -> ServiceView {
         policy_digest: None,
         has_silent: false,
         scope: Default::default(),
+        listing: Default::default(),
     };
     ServiceView { name: service.parse().unwrap(), offers: (1..).zip(offers).map(offer).collect() }
 }

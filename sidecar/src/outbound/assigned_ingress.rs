@@ -201,6 +201,7 @@ impl AssignedIngress {
             policy_digest: None,
             has_silent: false,
             scope: Default::default(),
+            listing: Default::default(),
         };
         let view = ServiceView { name: service.clone(), offers: vec![offer] };
         let (sender, view) = watch::channel(Some(view.into()));

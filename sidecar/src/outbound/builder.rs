@@ -77,7 +77,7 @@ impl OutboundBuilder {
             failover,
             silent,
             pool.clone(),
-            membership.svid.clone(),
+            Arc::clone(&membership),
             admission.metrics.compression.clone(),
         ));
         let flows = Arc::new(FlowProxy::new(admission.clone(), Arc::clone(&streams)));

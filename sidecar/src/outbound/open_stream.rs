@@ -16,13 +16,12 @@ use super::unresponsive_cluster::ClusterFailover;
 use crate::access_log::{AccessLogEntry, AwaitedStep, ByteMeter};
 use crate::load_balancing::ByteCounting;
 use crate::metrics::CompressionMetrics;
-use crate::peer::{PeerConnection, PeerTarget, StreamLease, StreamPeer};
+use crate::peer::{MeshMembership, PeerConnection, PeerTarget, StreamLease, StreamPeer};
 use crate::quic_stream::StreamHalves;
 use crate::routing::OutboundRoute;
 use bytes::Bytes;
 use causeway_balance::EndpointFault;
-use causeway_identity::SvidSource;
-use causeway_model::{Locality, ReasonCode, SpiffeId};
+use causeway_model::{Locality, ReasonCode, ServiceName, SpiffeId};
 use causeway_transport::{FrameError, close_reason, close_reason_text, is_admission_refusal};
 use causeway_wire::Message;
 use causeway_wire::data::{
@@ -40,7 +39,7 @@ pub(super) struct StreamConnector {
     failover: ClusterFailover,
     silent: SilentEndpoints,
     pool: PeerPool,
-    svid: SvidSource,
+    membership: Arc<MeshMembership>,
     compression: CompressionMetrics,
 }
 
@@ -50,15 +49,26 @@ impl StreamConnector {
         failover: ClusterFailover,
         silent: SilentEndpoints,
         pool: PeerPool,
-        svid: SvidSource,
+        membership: Arc<MeshMembership>,
         compression: CompressionMetrics,
     ) -> Self {
-        Self { picker, failover, silent, pool, svid, compression }
+        Self { picker, failover, silent, pool, membership, compression }
     }
 
     /// The workload's current identity.
     pub(super) fn identity(&self) -> SpiffeId {
-        self.svid.current().id().clone()
+        self.membership.svid.current().id().clone()
+    }
+
+    /// The service by whose member name `peer` should know this workload. A call to a Kubernetes
+    /// address in the same cluster keeps the pod's address instead.
+    fn member_of(&self, peer: &StreamPeer, route: &OutboundRoute) -> Option<ServiceName> {
+        let peer = peer.sidecar()?;
+        let is_local_call = !route.is_virtual && peer.cluster == self.membership.cluster;
+        if is_local_call || !peer.readers.flow_control().uses_credit() {
+            return None;
+        }
+        self.membership.discovery.member_of(&route.service)
     }
 
     pub(super) fn picker(&self) -> &EndpointPicker {
@@ -392,6 +402,7 @@ async fn send_header<O: StreamOpener>(
         protocol: O::stream_protocol(access.protocol),
         trace: Some(access.trace.for_stream_header()),
         deadline_ms: deadline_millis(left),
+        member_of: connector.member_of(peer, route),
     };
     let silent = (!O::UDP).then_some(&connector.silent);
     let changes_state = access.http.is_some() && !matches!(opener.early_use(), EarlyUse::Safe);

@@ -15,6 +15,11 @@ use std::sync::Arc;
 pub(crate) trait InstanceDiscovery: Send + Sync + 'static {
     /// Watches an instance, and resolves when the control plane reports that it is gone.
     fn gone(&self, cluster: ClusterId, instance: WorkloadId) -> BoxFuture<'static, ()>;
+
+    /// A service in which this instance has a name, preferably the `called` one.
+    fn member_of(&self, _called: &ServiceName) -> Option<ServiceName> {
+        None
+    }
 }
 
 /// This sidecar's identity and trust state in the mesh.

@@ -14,8 +14,10 @@ pub(crate) struct OutboundRoute {
     /// The port of the service.
     pub(crate) port: PortKey,
     pub(crate) view: ServiceWatch,
-    /// Set if the application dialed an address of the platform.
+    /// Set if the application dialed an address of the platform, or of a member.
     pub(crate) dialed: Option<Arc<DialedAddress>>,
+    /// Whether the application dialed a virtual address.
+    pub(crate) is_virtual: bool,
     /// Whether a route lets this TCP connection leave the cluster because of load.
     pub(crate) tcp_overflow: bool,
 }
@@ -31,12 +33,18 @@ pub(crate) struct DialedAddress {
 
 impl OutboundRoute {
     pub(crate) fn new(service: ServiceName, port: PortKey, view: ServiceWatch) -> Self {
-        Self { service, port, view, dialed: None, tcp_overflow: false }
+        Self { service, port, view, dialed: None, is_virtual: false, tcp_overflow: false }
     }
 
     /// The route to `port` of `name`.
     pub(crate) fn to(name: &ActiveName, port: PortKey) -> Self {
-        Self::new(name.name.service.clone(), port, name.view.clone())
+        let member =
+            || Arc::new(DialedAddress { is_direct: true, reassigned: CancellationToken::new() });
+        Self {
+            dialed: name.name.is_member().then(member),
+            is_virtual: true,
+            ..Self::new(name.name.service.clone(), port, name.view.clone())
+        }
     }
 
     /// Whether the application chose the endpoint itself.

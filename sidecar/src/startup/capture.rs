@@ -13,13 +13,13 @@ use crate::outbound::{
 use crate::routing::OutboundRoute;
 use crate::socket_ownership::ListenerTasks;
 use crate::udp::{self, FlowSource};
-use causeway_capture::{CaptureMode, CaptureSocketError, TransparentUdp, bind_transparent};
+use causeway_capture::{CaptureMode, CaptureSocketError, bind_translated, bind_transparent};
 use causeway_control::saved_egress_policies;
 use causeway_runtime::{Metrics, bind_error};
 use causeway_wire::control::MAX_SUBSCRIPTIONS;
 use futures_util::FutureExt;
 use std::io::{self, ErrorKind};
-use std::net::{TcpListener, UdpSocket};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
@@ -40,7 +40,7 @@ pub(super) struct CaptureServices {
     interceptor: Arc<Interceptor>,
     pub(super) egress: Arc<EgressControl>,
     udp: Vec<UdpSocket>,
-    resolver: MeshNameResolver,
+    pub(super) resolver: MeshNameResolver,
     /// The metrics of the DNS server, if there is one.
     pub(super) dns_metrics: Option<causeway_dns::DnsMetrics>,
     vips: VipSockets,
@@ -72,6 +72,8 @@ impl CaptureSockets {
                     sockets.udp(format!("captured {addr}/udp"), addr, bind),
                     &mut refused,
                 )?);
+            } else if spec.dns_kubernetes.is_some() {
+                transparent.extend(translated_udp(addr, sockets));
             }
         }
         if let Some(error) = refused {
@@ -144,6 +146,21 @@ impl CaptureSockets {
         }
         Ok(CaptureServices { interceptor, egress, udp, resolver, dns_metrics, vips })
     }
+}
+
+/// The socket for the UDP of a pod, whose sidecar has no capabilities.
+fn translated_udp(loopback: SocketAddr, sockets: &mut StartupSockets) -> Option<UdpSocket> {
+    let addr = match loopback {
+        SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, loopback.port()).into(),
+        SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, loopback.port()).into(),
+    };
+    let warn = |error: &io::Error| {
+        tracing::warn!(%error, "UDP to virtual addresses needs Linux 6.4 and a free port {addr}");
+    };
+    sockets
+        .udp(format!("captured {addr}/udp"), addr, || bind_translated(addr))
+        .inspect_err(warn)
+        .ok()
 }
 
 fn bind_failed(error: CaptureSocketError) -> io::Error {
@@ -231,7 +248,7 @@ impl CaptureServices {
             let ownership = ownership.clone();
             let flows = Arc::clone(&outbound.flows);
             runtime.spawn("captured datagrams", async move {
-                let source = FlowSource::transparent(TransparentUdp::from_std(socket)?);
+                let source = FlowSource::transparent(socket)?;
                 UdpListener::new(&flows, source, FlowRoutes::ByAddress(mesh))
                     .run(ownership.released())
                     .await;

@@ -3,10 +3,11 @@
 use crate::config::{SidecarConfig, services};
 use crate::inbound::SilenceHold;
 use crate::names::ServiceWatch;
-use crate::peer::{InstanceDiscovery, TrustMonitor};
+use crate::peer::{InstanceDiscovery, TrustMonitor, own_addresses};
 use crate::served_services::{BindingHistory, ServedPorts, port_bindings};
 use causeway_control::{
-    ControlClient, ControlStatus, RegistrationError, ServedPolicies, ServiceSubscription,
+    ControlClient, ControlStatus, PlacementStatus, RegistrationError, ServedPolicies,
+    ServiceSubscription,
 };
 use causeway_model::{ClusterId, ServiceName, WorkloadId};
 use causeway_policy::{AccessRules, InboundPolicy};
@@ -16,6 +17,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -23,13 +25,23 @@ use tokio_util::sync::CancellationToken;
 /// Implements [`InstanceDiscovery`] with the control plane client.
 pub(super) struct ControlDiscovery {
     control: ControlClient,
+    pub(super) own_ips: Vec<IpAddr>,
+    /// The services in which its configuration gives it a name.
+    member_of: Vec<ServiceName>,
+    placement: watch::Receiver<PlacementStatus>,
     /// Keeps the subscriptions alive.
     subscriptions: Mutex<BTreeMap<ServiceName, ServiceSubscription>>,
 }
 
 impl ControlDiscovery {
-    pub(super) fn new(control: ControlClient) -> Self {
-        Self { control, subscriptions: Mutex::default() }
+    pub(super) fn new(control: ControlClient, config: &SidecarConfig) -> Self {
+        Self {
+            own_ips: own_addresses(config.overlay, &[]).iter().map(SocketAddr::ip).collect(),
+            member_of: config.member.iter().flat_map(|_| config.services().into_keys()).collect(),
+            placement: control.addresses().placement(),
+            control,
+            subscriptions: Mutex::default(),
+        }
     }
 
     /// The control connections.
@@ -50,6 +62,15 @@ impl InstanceDiscovery for ControlDiscovery {
     fn gone(&self, cluster: ClusterId, instance: WorkloadId) -> BoxFuture<'static, ()> {
         let watch = self.control.watch_instance(cluster, instance);
         Box::pin(async move { watch.gone().await })
+    }
+
+    fn member_of(&self, called: &ServiceName) -> Option<ServiceName> {
+        let placement = self.placement.borrow();
+        let services = match &*placement {
+            PlacementStatus::Known(placement) => &placement.member_of,
+            _ => &self.member_of,
+        };
+        services.iter().min_by_key(|service| *service != called).cloned()
     }
 }
 

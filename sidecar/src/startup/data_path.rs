@@ -8,8 +8,8 @@ use super::quiescence::InboundQuiescence;
 use crate::config::{ListenSpec, ServeSpec, SidecarConfig};
 use crate::health::{self, HealthMetrics, RefusingPorts};
 use crate::inbound::{
-    AppConnector, ApplicationLoad, EndUserVerifier, IdentityCounts, InboundProxy, PlaintextProxy,
-    SilenceHold,
+    AppConnector, ApplicationLoad, EndUserVerifier, IdentityCounts, InboundProxy, MemberCallers,
+    PlaintextProxy, SilenceHold,
 };
 use crate::names::ServiceDirectory;
 use crate::outbound::{
@@ -64,7 +64,7 @@ impl DataPathBuilder<'_> {
         capture: CaptureServices,
         all: &Metrics,
     ) -> (InboundQuiescence, Arc<FlowProxy>) {
-        let discovery = Arc::new(ControlDiscovery::new(self.control.clone()));
+        let discovery = Arc::new(ControlDiscovery::new(self.control.clone(), self.config));
         let membership = Arc::new(self.membership(&discovery));
         self.tasks.spawn_critical("trust", membership.trust.clone().run(self.tasks.token()));
         let app = AppConnector::new(self.config);
@@ -76,7 +76,7 @@ impl DataPathBuilder<'_> {
         let assigned =
             listeners.ingress.as_ref().filter(|ingress| ingress.settings.from_controller);
 
-        let inbound = self.inbound(&membership, app.clone(), &spare, &outbound);
+        let inbound = self.inbound(&membership, app.clone(), &spare, &outbound, &capture);
         if let Some(ingress) = assigned {
             self.follow_controller(ingress, &discovery, &outbound, &inbound, runtime);
         }
@@ -214,6 +214,7 @@ impl DataPathBuilder<'_> {
         app: AppConnector,
         spare: &SpareWindows,
         outbound: &OutboundComponents,
+        capture: &CaptureServices,
     ) -> Arc<InboundProxy> {
         let limits = self.config.limits.clone();
         let permits = || Arc::new(Semaphore::new(limits.max_connections as usize));
@@ -246,6 +247,10 @@ impl DataPathBuilder<'_> {
             end_users: EndUserVerifier::new(publishers),
             clients: ClientRateLimits::new(self.control.routes()),
             app,
+            members: MemberCallers {
+                names: capture.resolver.clone(),
+                range: self.config.capture.vip_range,
+            },
             callers: super::addresses::callers(self.config, self.control),
             config: self.config.inbound.clone(),
             transport: self.config.peer_transport(),

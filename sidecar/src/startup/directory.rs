@@ -2,10 +2,11 @@
 //! addresses.
 
 use super::control::ControlDiscovery;
-use crate::names::{ServiceDirectory, ServiceWatch, SubscribedService};
+use crate::names::{MemberFilter, ServiceDirectory, ServiceWatch, SubscribedService};
 use causeway_control::{ControlClient, EndpointLookupError, VipQueryError};
-use causeway_model::{ClusterName, Defaults, ServiceName, Vip, VipName};
+use causeway_model::{ClusterName, Defaults, ServiceName, Vip, VipName, WorkloadId};
 use causeway_wire::view::{EndpointView, Offer, OfferScope, ServiceView};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -20,6 +21,10 @@ impl ServiceDirectory for ControlDiscovery {
             Some(_) if name.is_clusterset() => {
                 restricted(subscription.all_offers(), |offer| offer.scope != OfferScope::LocalName)
             }
+            Some(_) if name.is_member() => {
+                let mut filter = MemberFilter::new(name.clone());
+                mapped(subscription.all_offers(), move |view| filter.apply(view))
+            }
             Some(cluster) => pinned(subscription.all_offers(), cluster),
             None => subscription.receiver(),
         };
@@ -28,6 +33,12 @@ impl ServiceDirectory for ControlDiscovery {
 
     fn has_clusterset_addresses(&self) -> bool {
         *self.control().defaults().borrow() >= Defaults::V0_3
+    }
+
+    fn own_ips(&self, cluster: &ClusterName, instance: WorkloadId) -> Vec<IpAddr> {
+        let is_own =
+            instance == self.control().workload() && *cluster == self.control().cluster().name;
+        if is_own { self.own_ips.clone() } else { Vec::new() }
     }
 
     fn vip(&self, name: VipName) -> ControlFuture<Vip, VipQueryError> {
@@ -54,24 +65,37 @@ fn pinned(all: ServiceWatch, cluster: ClusterName) -> ServiceWatch {
     restricted(all, move |offer| offer.cluster.name == cluster)
 }
 
-/// Restricts `all` to some offers while the result has receivers. Must be called inside a runtime.
-fn restricted(
-    mut all: ServiceWatch,
-    keeps: impl Fn(&Offer) -> bool + Send + 'static,
-) -> ServiceWatch {
-    let only = move |view: &ServiceView| {
+/// Restricts `all` to some offers. They keep their listings while another gateway fetches them.
+fn restricted(all: ServiceWatch, keeps: impl Fn(&Offer) -> bool + Send + 'static) -> ServiceWatch {
+    let mut listings = BTreeMap::new();
+    mapped(all, move |view| {
         let mut view = view.clone();
         view.offers.retain(&keeps);
-        Arc::new(view)
-    };
-    let (sender, view) = watch::channel(all.borrow_and_update().as_deref().map(&only));
+        for offer in view.offers.iter_mut().filter(|offer| offer.listing.is_pending) {
+            if let Some(known) = listings.remove(&offer.cluster.id) {
+                offer.listing = known;
+            }
+        }
+        listings =
+            view.offers.iter().map(|offer| (offer.cluster.id, offer.listing.clone())).collect();
+        Some(view)
+    })
+}
+
+/// Follows `all` while the result has receivers. Must be called inside a runtime.
+fn mapped(
+    mut all: ServiceWatch,
+    mut map: impl FnMut(&ServiceView) -> Option<ServiceView> + Send + 'static,
+) -> ServiceWatch {
+    let (sender, view) =
+        watch::channel(all.borrow_and_update().as_deref().and_then(&mut map).map(Arc::new));
     tokio::spawn(async move {
         loop {
             tokio::select! {
                 changed = all.changed() => if changed.is_err() { return },
                 () = sender.closed() => return,
             }
-            let now = all.borrow_and_update().as_deref().map(&only);
+            let now = all.borrow_and_update().as_deref().and_then(&mut map).map(Arc::new);
             sender.send_replace(now);
         }
     });
@@ -104,6 +128,7 @@ mod tests {
             policy_digest: None,
             has_silent: false,
             scope: Default::default(),
+            listing: Default::default(),
         };
         let offers = (1..).zip(clusters).map(offer).collect();
         Some(Arc::new(ServiceView { name: "pay.shop".parse().unwrap(), offers }))

@@ -304,6 +304,7 @@ impl Setup<'_> {
             defaults: defaults.subscribe(),
             load: crate::inbound::ApplicationLoad::default(),
             end_users: EndUserVerifier::new(publishers),
+            members: Default::default(),
             callers: Some(platform.callers(self.cluster.facts.id)),
             clients: ClientRateLimits::new(routes.subscribe()),
             app: AppConnector::new(&config),

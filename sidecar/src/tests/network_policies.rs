@@ -36,6 +36,7 @@ async fn rules_apply_to_the_port_of_the_application_and_fail_closed() {
             network_policies: mode,
             remote_callers: AllowedPorts::all(),
             restricts_egress: false,
+            member_of: Vec::new(),
         }));
         let answer = allowed.map(|port| AddressAnswer::Caller(only(port)).into());
         pod.server.platform.caller.send_replace(answer);

@@ -33,6 +33,7 @@ fn call(headers: &mut HeaderMap, samplers: [Option<Sampler>; 2]) -> (RecordTrace
         protocol: Protocol::Http,
         trace: Some(client.for_stream_header()),
         deadline_ms: 0,
+        member_of: None,
     });
     server.read_headers(headers, samplers[1]);
     server.write_headers(headers);

@@ -3,11 +3,11 @@
 
 use super::socket::{self, DATAGRAMS_PER_YIELD};
 use crate::descriptors::DescriptorBudget;
-use causeway_capture::{RedirectedBatch, ReplySocket, TransparentUdp};
+use causeway_capture::{RedirectedBatch, ReplySocket, TransparentUdp, send_from};
 use causeway_wire::datagram::FLOW_PREFIX;
 use rustc_hash::FxHashMap;
 use std::io::{self, ErrorKind};
-use std::net::{SocketAddr, UdpSocket};
+use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::sync::{Arc, Weak};
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -23,6 +23,8 @@ pub(crate) struct FlowKey {
 pub(crate) enum FlowReplySocket {
     /// Replies from the listening socket.
     Port(UdpSocket),
+    /// Replies from the capturing socket with this virtual address. NAT restores the port.
+    Translated(Arc<UdpSocket>, IpAddr),
     /// Replies from a virtual address.
     Virtual {
         /// The socket.
@@ -40,6 +42,7 @@ impl FlowReplySocket {
     pub(crate) fn send(&self, payload: &[u8], to: SocketAddr) -> io::Result<()> {
         match self {
             Self::Port(socket) => socket::send(socket, payload, Some(to)),
+            Self::Translated(socket, from) => send_from(socket, *from, payload, to),
             Self::Virtual { socket, .. } => loop {
                 match socket.send_to(payload, to) {
                     Err(error) if error.kind() == ErrorKind::Interrupted => {}
@@ -67,6 +70,8 @@ pub(crate) enum FlowSource {
         socket: TransparentUdp,
         /// The last batch received.
         batch: Box<RedirectedBatch>,
+        /// A duplicate for replies, if NAT captures the traffic.
+        translated: Option<Arc<UdpSocket>>,
         /// Reply sockets, by virtual address.
         replies: FxHashMap<SocketAddr, Weak<FlowReplySocket>>,
     },
@@ -84,9 +89,19 @@ impl FlowSource {
         Ok(Self::Port { socket: tokio::net::UdpSocket::from_std(socket)?, replies, addr })
     }
 
-    /// Wraps the socket for captured traffic.
-    pub(crate) fn transparent(socket: TransparentUdp) -> Self {
-        Self::Transparent { socket, batch: Box::default(), replies: FxHashMap::default() }
+    /// Wraps the socket for captured traffic. Must be called in the runtime that reads it.
+    pub(crate) fn transparent(socket: UdpSocket) -> io::Result<Self> {
+        let translated = match socket.local_addr()?.ip().is_unspecified() {
+            true => Some(Arc::new(socket.try_clone()?)),
+            false => None,
+        };
+        let socket = TransparentUdp::from_std(socket)?;
+        Ok(Self::Transparent {
+            socket,
+            batch: Box::default(),
+            translated,
+            replies: FxHashMap::default(),
+        })
     }
 
     /// Waits until there may be datagrams to [read](Self::read_batch). Cancel safe, provided they
@@ -148,6 +163,9 @@ impl FlowSource {
     ) -> io::Result<Arc<FlowReplySocket>> {
         match (self, key.to) {
             (Self::Port { replies, .. }, _) => Ok(Arc::clone(replies)),
+            (Self::Transparent { translated: Some(socket), .. }, Some(to)) => {
+                Ok(Arc::new(FlowReplySocket::Translated(Arc::clone(socket), to.ip())))
+            }
             (Self::Transparent { replies, .. }, Some(to)) => {
                 if let Some(socket) = replies.get(&to).and_then(Weak::upgrade) {
                     return Ok(socket);
@@ -193,7 +211,7 @@ mod tests {
                 return writeln!(std::io::stderr(), "SKIPPED reply socket: {error}").unwrap();
             }
         };
-        let mut source = FlowSource::transparent(TransparentUdp::from_std(bound).unwrap());
+        let mut source = FlowSource::transparent(bound).unwrap();
         let descriptors = DescriptorBudget::new(1, 0);
         let ends = |to: &str| FlowKey { from: "127.0.0.1:9".parse().unwrap(), to: to.parse().ok() };
         let one = ends("127.0.0.71:0");

@@ -59,6 +59,7 @@ mod tests {
             older_keys: Box::default(),
             seq: 1,
             attached: true,
+            member: None,
         };
         let workload = workload_to_api(&row, &[NodeId(1)]);
         assert_eq!(

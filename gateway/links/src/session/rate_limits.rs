@@ -158,6 +158,7 @@ mod tests {
             endpoints: Vec::new(),
             policy_digest: None,
             has_silent: false,
+            listing: Default::default(),
         }
         .into()
     }

@@ -566,20 +566,30 @@ impl<'h> EndpointUpdates<'h> {
                 }
                 _ => None,
             };
-            let has_silent = self.evacuations.protocol >= LINK_FORMAT_5
-                && catalog.service_by_handle(handle).is_some_and(|export| {
-                    catalog.is_exported_to(export, &self.peer.cluster.name)
-                        && self.services.has_silent(&export.service)
-                });
+            let (has_silent, listing) = match catalog.service_by_handle(handle) {
+                Some(export)
+                    if self.evacuations.protocol >= LINK_FORMAT_5
+                        && catalog.is_exported_to(export, &self.peer.cluster.name) =>
+                {
+                    (
+                        self.services.has_silent(&export.service),
+                        self.services.listing(&export.service),
+                    )
+                }
+                _ => Default::default(),
+            };
             // Endpoints that cannot be encoded cannot be sent.
-            let bytes = to_vec(&(&endpoints, policy_digest, has_silent)).inspect_err(|error| {
-                tracing::debug!(?handle, %error, "cannot send endpoints");
-            });
+            let bytes =
+                to_vec(&(&endpoints, policy_digest, has_silent, &listing)).inspect_err(|error| {
+                    tracing::debug!(?handle, %error, "cannot send endpoints");
+                });
             let Ok(bytes) = bytes else { continue };
             let hash = hash(&bytes);
             if used.sent_hash.replace(hash) != Some(hash) {
                 tracing::debug!(?handle, endpoints = endpoints.len(), "sending endpoints");
-                return Some(Endpoints { handle, endpoints, policy_digest, has_silent }.into());
+                return Some(
+                    Endpoints { handle, endpoints, policy_digest, has_silent, listing }.into(),
+                );
             }
         }
         None

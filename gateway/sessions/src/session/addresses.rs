@@ -4,7 +4,7 @@ use super::SidecarSession;
 use crate::stream::SidecarSessionError;
 use causeway_gateway_state::{ChangeTopic, PlatformView};
 use causeway_inventory::InventoryChange;
-use causeway_wire::control::ADDRESSES;
+use causeway_wire::control::{ADDRESSES, MEMBER_NAMES, ToSidecar};
 
 impl SidecarSession<'_> {
     /// Sends everything again that differs, and the whole summary.
@@ -42,7 +42,12 @@ impl SidecarSession<'_> {
         self.feed.follow(ChangeTopic::Inventory, self.addresses.needs_all_changes().then_some(()));
         let Some(messages) = messages else { return Ok(()) };
         if self.sidecar.protocol >= ADDRESSES {
-            for message in messages {
+            for mut message in messages {
+                if let ToSidecar::Placement(placement) = &mut message
+                    && self.sidecar.protocol < MEMBER_NAMES
+                {
+                    placement.member_of.clear();
+                }
                 self.out.send(message).await?;
             }
         }

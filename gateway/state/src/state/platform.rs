@@ -6,10 +6,12 @@ use super::assignments::AssignmentTable;
 use super::ingresses::IngressTable;
 use super::name_scope::may_fail_over;
 use super::{ChangeFeed, ClusterReplica, LinkTable, LiveWorkloads, StateChange};
-use causeway_inventory::{Inventory, InventoryChange, MeshOffers, WorkloadAddresses};
+use causeway_inventory::{
+    Inventory, InventoryChange, MeshOffers, NamedInstance, WorkloadAddresses,
+};
 use causeway_model::ServiceName;
 use causeway_model::inventory::InventoryUpdate;
-use causeway_presence::{PresenceEvent, PresenceTracker};
+use causeway_presence::{PresenceEvent, PresenceTracker, WorkloadRow};
 use causeway_wire::control::Assigned;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
@@ -29,6 +31,19 @@ pub struct PlatformState {
     /// What the platform reports.
     pub inventory: Inventory,
     pub(super) workloads: WorkloadAddresses,
+}
+
+impl PlatformState {
+    /// The newest sidecar of `instance`. One that was killed stays in presence for a moment.
+    pub(super) fn sidecar_of<'a>(
+        &self,
+        instance: &NamedInstance,
+        presence: &'a PresenceTracker,
+    ) -> Option<&'a Arc<WorkloadRow>> {
+        let claims = instance.platform.addresses.iter().flat_map(|ip| self.workloads.at(*ip));
+        let rows = claims.filter_map(|workload| Some(presence.get(*workload)?.row));
+        rows.filter(|row| row.identity == instance.identity).max_by_key(|row| row.attached)
+    }
 }
 
 /// What the platform's controller has sent.

@@ -4,6 +4,7 @@
 
 mod candidate_cache;
 mod evacuated_subset;
+mod listing;
 mod platform_answers;
 mod platform_rules;
 mod scan;
@@ -27,9 +28,12 @@ use causeway_presence::{PresenceTracker, WorkloadRow};
 use causeway_wire::addresses::BalancingRules;
 use causeway_wire::cid::rendezvous;
 use causeway_wire::link::MAX_LINK_ENDPOINTS;
-use causeway_wire::view::{EndpointView, ExportSummary, MAX_ENDPOINTS, MAX_LOCALITIES, Offer};
+use causeway_wire::view::{
+    EndpointView, ExportSummary, MAX_ENDPOINTS, MAX_LOCALITIES, NameListing, Offer,
+};
 use causeway_wire::{Cid, CidKeys};
 use evacuated_subset::evacuated_subset;
+use listing::{ListingSources, limit_names};
 use platform_rules::PlatformRules;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -111,7 +115,19 @@ impl ServiceViews {
         let sources = OfferSources { presence: &workloads.presence, peers: &self.links.read() };
         let mut rules = PlatformRules::new(&platform, name, requester.instance);
         let mut merged = self.merged(&catalog, &sources, &keys, name, requester, rules.as_mut());
+        for offer in &mut merged.view.offers {
+            offer.listing = match offer.handle.zip(sources.peers.get(&offer.cluster.id)) {
+                Some((handle, peer)) => peer.endpoints.listing(handle),
+                None => {
+                    let platform = platform.platform.as_ref();
+                    ListingSources { name, presence: sources.presence, platform, keys: &keys }
+                        .listing()
+                }
+            };
+        }
+        limit_names(&mut merged.view);
         let balancing = rules.map(|mut rules| {
+            rules.restrict_named_hosts(sources.presence, &mut merged.view);
             rules.restrict_remote(&catalog, &mut merged.view);
             rules.balancing
         });
@@ -203,7 +219,16 @@ impl ServiceViews {
             policy_digest: None,
             has_silent: healthy == 0 && self.workloads.deaths.lock().has_silent(name),
             scope: name_scope::of_own_offer(catalog, name),
+            listing: Default::default(),
         })
+    }
+
+    /// The names of the ports and members of `name` in this cluster.
+    pub fn listing(&self, name: &ServiceName) -> NameListing {
+        let keys = &self.replica.cid_keys(&self.replica.catalog());
+        let presence = &self.workloads.read().presence;
+        let table = self.platform.read();
+        ListingSources { name, presence, platform: table.platform.as_ref(), keys }.listing()
     }
 
     /// [`Offer::has_silent`] of this cluster's offer of `name`.

@@ -6,7 +6,9 @@
 
 use super::{ClusterReplica, LinkTable};
 use crate::request_error::RequestError;
-use causeway_catalog::{AllocateVips, Catalog, CommandOutcome, CommandRefusal, MAX_VIP_BATCH};
+use causeway_catalog::{
+    AllocateVips, Catalog, CommandOutcome, CommandRefusal, MAX_VIP_BATCH, MAX_VIPS,
+};
 use causeway_model::{GatewayFacts, ReasonCode, Revision, Vip, VipName};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -15,7 +17,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, mpsc};
 use tokio_util::sync::CancellationToken;
 
-/// Replicas from before this format would not allocate a clusterset address, and so differ.
+/// Replicas from before this format would not allocate clusterset or member addresses.
 const CLUSTERSET_FORMAT: u16 = 5;
 /// Maximum number of pending requests from all sidecars.
 const MAX_WAITING: usize = 8_192;
@@ -133,15 +135,18 @@ impl VipAllocator {
         let is_older = |gateway: &&GatewayFacts| {
             self.replica.registry.lacks_format(gateway.node, CLUSTERSET_FORMAT)
         };
-        if name.is_clusterset()
+        if (name.is_clusterset() || name.is_member())
             && let Some(older) = self.replica.catalog().gateways().find(is_older)
         {
             let message = format!(
-                "gateway {} cannot store the clusterset address of {}: upgrade it, or set defaults \
-                 to 0.2",
+                "gateway {} cannot store the clusterset or member addresses of {}: upgrade it",
                 older.node, name.service
             );
             return Err(RequestError::new(ReasonCode::MemberTooOld, message));
+        }
+        // Pods come and go, and must not use up the addresses of services.
+        if name.is_member() && self.replica.catalog().vip_count() >= MAX_VIPS / 2 {
+            return Err(CommandRefusal::VipExhausted { name }.into());
         }
         self.queue.add(name, waiter)
     }

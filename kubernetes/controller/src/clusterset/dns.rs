@@ -113,6 +113,10 @@ impl ImportObjects {
                         port: *port,
                         target: pod.clone(),
                     }));
+                    for (port, prefix) in &ports {
+                        let at = names.entry(format!("{prefix}.{service}")).or_default();
+                        at.insert(ClusterSetRecord::Port { port: *port, target: pod.clone() });
+                    }
                 }
             }
         }

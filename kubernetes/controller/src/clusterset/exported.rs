@@ -1,5 +1,6 @@
 //! The description of an exported Service, which other clusters receive as JSON.
 
+use crate::labels::HEADLESS;
 use k8s_openapi::api::core::v1::{Service, ServicePort};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -135,7 +136,6 @@ impl ExportMetadata {
 /// The ready endpoints of a headless Service. Empty for other Services, whose clients do not need
 /// them.
 pub(crate) fn endpoints(slice: &EndpointSlice) -> Vec<ExportedEndpoint> {
-    const HEADLESS: &str = "service.kubernetes.io/headless";
     if !slice.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(HEADLESS)) {
         return Vec::new();
     }

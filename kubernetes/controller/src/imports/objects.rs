@@ -4,7 +4,7 @@ use crate::clusterset::{
     ClusterSetService, ExportedEndpoint, ExportedPort, ExportedService, SERVICE_ANNOTATION,
 };
 use crate::install_scope::FIELD_MANAGER;
-use crate::labels::{IMPORT_NAME, SERVICE_NAME, SOURCE_CLUSTER};
+use crate::labels::{IMPORT_NAME, IMPORTED_LABEL, SERVICE_NAME, SOURCE_CLUSTER};
 use causeway_api::{ListenerAssignment, OfferInfo};
 use k8s_openapi::api::core::v1::{ObjectReference, Service, ServicePort, ServiceSpec};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort, EndpointSlice};
@@ -15,8 +15,6 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
-/// Label on every object created for an import.
-pub(super) const IMPORTED_LABEL: &str = "causeway.mesh/imported";
 /// `ServiceImport` annotation that sets the name of the derived Service.
 pub(super) const NAME_ANNOTATION: &str = "causeway.mesh/service-name";
 /// Default suffix of the derived Service's name.

@@ -2,11 +2,11 @@
 
 use super::{PodUid, routing};
 use crate::clusterset::{ExportedEndpoint, ExportedService, endpoints};
-use crate::labels::SERVICE_NAME;
+use crate::labels::{HEADLESS, SERVICE_NAME};
 use crate::object_key::ObjectKey;
 use causeway_inject::port_protocol;
 use causeway_model::inventory::{PlatformService, TopologyHints};
-use causeway_model::{PortSet, ServiceName};
+use causeway_model::{Label, PortSet, ServiceName};
 use k8s_openapi::api::core::v1::{Service, ServicePort};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointPort, EndpointSlice};
 use kube::ResourceExt;
@@ -101,6 +101,8 @@ pub(super) struct SliceInfo {
     pub(super) pods: Vec<(PodUid, EndpointReadiness)>,
     /// The node of each pod.
     pub(super) nodes: BTreeMap<PodUid, String>,
+    /// The DNS label of each pod, if the Service is headless.
+    pub(super) hosts: BTreeMap<PodUid, Label>,
     /// The clients that pods are meant for.
     pub(super) hints: BTreeMap<PodUid, TopologyHints>,
     /// Manually managed endpoints, which are not pods of this cluster.
@@ -120,6 +122,7 @@ impl SliceInfo {
         let mut pods = Vec::new();
         let mut others = Vec::new();
         let mut nodes = BTreeMap::new();
+        let mut hosts = BTreeMap::new();
         let mut hints = BTreeMap::new();
         for endpoint in &slice.endpoints {
             let target = endpoint.target_ref.as_ref();
@@ -128,6 +131,9 @@ impl SliceInfo {
                 Some(uid) => {
                     nodes.extend(endpoint.node_name.clone().map(|node| (uid.clone(), node)));
                     hints.extend(routing::hints(endpoint).map(|found| (uid.clone(), found)));
+                    if slice.labels().contains_key(HEADLESS) {
+                        hosts.extend(host_label(endpoint).map(|host| (uid.clone(), host)));
+                    }
                     pods.push((uid, EndpointReadiness::of(endpoint)));
                 }
                 None => others.push(EndpointReadiness::of(endpoint)),
@@ -139,6 +145,7 @@ impl SliceInfo {
             ports: slice.ports.iter().flatten().filter_map(port).collect(),
             pods,
             nodes,
+            hosts,
             hints,
             others,
             endpoints: endpoints(slice),
@@ -152,6 +159,14 @@ impl SliceInfo {
 
     pub(super) fn readiness(&self) -> impl Iterator<Item = EndpointReadiness> {
         self.pods.iter().map(|(_, readiness)| *readiness).chain(self.others.iter().copied())
+    }
+}
+
+/// CoreDNS names a pod without a hostname in the same way.
+fn host_label(endpoint: &Endpoint) -> Option<Label> {
+    match &endpoint.hostname {
+        Some(hostname) => hostname.parse().ok(),
+        None => endpoint.addresses.first()?.replace(['.', ':'], "-").parse().ok(),
     }
 }
 

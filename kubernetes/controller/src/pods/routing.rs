@@ -1,5 +1,6 @@
 //! The fields of Services and EndpointSlices that decide where kube-proxy sends a connection.
 
+use crate::labels::IMPORTED_LABEL;
 use causeway_model::PortSet;
 use causeway_model::inventory::{MAX_ADDRESSES, PlatformService, TopologyHints};
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
@@ -39,7 +40,12 @@ pub(super) fn platform_service(service: &Service, spec: &ServiceSpec) -> Platfor
         ports: spec.ports.iter().flatten().take(PortSet::MAX).filter_map(tcp).collect(),
         affinity_seconds,
         node_local: spec.internal_traffic_policy.as_deref() == Some("Local"),
-        has_endpoints: service.metadata.labels.iter().any(|all| all.contains_key(PROXY_NAME)),
+        // the endpoints of an import are the proxies
+        has_endpoints: service
+            .metadata
+            .labels
+            .iter()
+            .any(|all| all.contains_key(PROXY_NAME) || all.contains_key(IMPORTED_LABEL)),
         ..PlatformService::default()
     }
 }

@@ -42,6 +42,7 @@ pub(crate) fn to_sidecar() -> Examples<ToSidecar> {
         network_policies: Some(AccessMode::DryRun),
         remote_callers: AllowedPorts::default(),
         restricts_egress: true,
+        member_of: Vec::new(),
     };
     let rules = BalancingRules { ignores_zones: true, affinity_seconds: 600, is_restricted: false };
     Examples::of("ctl.to-sidecar")

@@ -84,6 +84,7 @@ fn register() -> Register {
         locality: Some(locality("AD-1")),
         weight: 1000,
         overlay: vec!["192.0.2.1:7000".parse().unwrap(), "[2001:db8::1]:7000".parse().unwrap()],
+        member: None,
     }
 }
 
@@ -292,6 +293,7 @@ fn service() -> ServiceView {
         policy_digest: None,
         has_silent: false,
         scope: Default::default(),
+        listing: Default::default(),
     };
     let imported = Offer {
         cluster: facts("phx", 2),

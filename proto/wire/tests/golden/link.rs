@@ -49,7 +49,13 @@ pub(crate) fn messages() -> Examples<LinkMessage> {
         .with("use-services", UseServices { handles: vec![handle] })
         .with(
             "endpoints",
-            Endpoints { handle, endpoints: endpoints(), policy_digest: None, has_silent: false },
+            Endpoints {
+                handle,
+                endpoints: endpoints(),
+                policy_digest: None,
+                has_silent: false,
+                listing: Default::default(),
+            },
         )
         .with(
             "endpoints-with-policies",
@@ -58,6 +64,7 @@ pub(crate) fn messages() -> Examples<LinkMessage> {
                 endpoints: Vec::new(),
                 policy_digest: Some(PolicyDigest([7; 8])),
                 has_silent: true,
+                listing: Default::default(),
             },
         )
         .with("watch-instances", WatchPeerInstances { instances: instances.clone() })

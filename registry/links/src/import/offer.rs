@@ -72,6 +72,7 @@ impl<'a> ImportedOffer<'a> {
             policy_digest: None,
             has_silent: false,
             scope: Default::default(),
+            listing: Default::default(),
         }
     }
 }

@@ -29,6 +29,7 @@ fn offer(id: u32, at: &str, list: &[&str]) -> Offer {
         policy_digest: None,
         has_silent: false,
         scope: Default::default(),
+        listing: Default::default(),
     }
 }
 

@@ -76,6 +76,7 @@ fn row(seq: u64) -> WorkloadRow {
         older_keys: Box::new([[6; 32]]),
         seq,
         attached: true,
+        member: None,
     }
 }
 

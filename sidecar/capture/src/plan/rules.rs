@@ -4,6 +4,7 @@
 mod client_source;
 mod closed;
 mod inbound;
+mod translated_udp;
 
 use crate::config::{CaptureConfig, InboundMode, IpNetworks, RedirectConfig};
 use crate::hash::fnv1a;
@@ -102,6 +103,9 @@ impl NftRuleset {
             chains.push(inbound::redirection(redirect));
             optional.push(client_source::feature(redirect, config.vip_range));
             optional.push(closed::feature(redirect));
+            if !redirect.capture_udp {
+                optional.push(translated_udp::feature(config, redirect));
+            }
         }
         let mut rules = Self { chains, optional };
         let settings = format!("settings {:016x}", fnv1a(rules.script().as_bytes()));

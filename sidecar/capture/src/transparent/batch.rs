@@ -2,7 +2,7 @@
 //! crate's only unsafe code; their results are parsed as bytes.
 #![allow(
     unsafe_code,
-    reason = "recvmmsg and two socket options take pointers; each block documents why its pointers \
+    reason = "recvmmsg and setsockopt take pointers; each block documents why its pointers \
         are valid"
 )]
 
@@ -17,9 +17,10 @@ const SLOTS: usize = 16;
 const PAYLOAD_LEN: usize = 65_536;
 /// The size of `sockaddr_in6`, the largest address.
 const NAME_LEN: usize = 28;
-/// Space for one control message with an address: a 16-byte header (12 on 32-bit targets), 28 bytes
-/// and padding.
-const CONTROL_LEN: usize = 64;
+/// Space for the control messages with an address and a mark, their 16-byte headers, and padding.
+const CONTROL_LEN: usize = 80;
+/// From `asm-generic/socket.h`.
+const SO_RCVMARK: libc::c_int = 75;
 
 /// The datagrams from one call. The buffers are reused.
 pub struct RedirectedBatch {
@@ -150,6 +151,15 @@ pub(super) fn enable_original_destination(socket: BorrowedFd<'_>, v4: bool) -> i
     } else {
         (libc::SOL_IPV6, libc::IPV6_RECVORIGDSTADDR)
     };
+    enable(socket, level, option)
+}
+
+/// Makes the kernel report the mark of each datagram, which then counts as its original port.
+pub(super) fn enable_marks(socket: BorrowedFd<'_>) -> io::Result<()> {
+    enable(socket, libc::SOL_SOCKET, SO_RCVMARK)
+}
+
+fn enable(socket: BorrowedFd<'_>, level: libc::c_int, option: libc::c_int) -> io::Result<()> {
     let on: libc::c_int = 1;
     // A c_int is four bytes on all supported targets.
     let length: libc::socklen_t = 4;
@@ -161,9 +171,21 @@ pub(super) fn enable_original_destination(socket: BorrowedFd<'_>, v4: bool) -> i
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// Finds the original destination in the control messages (cmsg(3)). Each has a total length, a
-/// level, a type and data.
-fn destination(mut control: &[u8]) -> Option<SocketAddr> {
+/// Finds the original destination in the control messages.
+fn destination(control: &[u8]) -> Option<SocketAddr> {
+    let v4 = find_message(control, (libc::SOL_IP, libc::IP_ORIGDSTADDR));
+    let mut original =
+        address(v4.or_else(|| find_message(control, (libc::SOL_IPV6, libc::IPV6_ORIGDSTADDR)))?)?;
+    if let Some(mark) = find_message(control, (libc::SOL_SOCKET, libc::SO_MARK)) {
+        let mark = u32::from_ne_bytes(*mark.first_chunk()?);
+        // nft does not document the byte order of a mark that comes from a packet
+        original.set_port(mark.min(mark.swap_bytes()).try_into().ok()?);
+    }
+    Some(original)
+}
+
+/// The data of the control message (cmsg(3)) with a level and type.
+fn find_message(mut control: &[u8], wanted: (i32, i32)) -> Option<&[u8]> {
     const WORD: usize = size_of::<usize>();
     const HEADER: usize = WORD + 8;
     while let Some((header, _)) = control.split_at_checked(HEADER) {
@@ -171,11 +193,8 @@ fn destination(mut control: &[u8]) -> Option<SocketAddr> {
         let level = i32::from_ne_bytes(*header.get(WORD..)?.first_chunk()?);
         let kind = i32::from_ne_bytes(*header.get(WORD + 4..)?.first_chunk()?);
         let data = control.get(HEADER..length)?;
-        if matches!(
-            (level, kind),
-            (libc::SOL_IP, libc::IP_ORIGDSTADDR) | (libc::SOL_IPV6, libc::IPV6_ORIGDSTADDR)
-        ) {
-            return address(data);
+        if (level, kind) == wanted {
+            return Some(data);
         }
         control = control.get(length.checked_next_multiple_of(WORD)?..)?;
     }

@@ -36,6 +36,7 @@ impl LocalWorkload {
             locality: config.locality.clone(),
             weight: config.weight.clamp(1, 1000),
             overlay: config.overlay.iter().copied().take(MAX_DIRECT_ADDRESSES).collect(),
+            member: config.member.clone(),
         };
         Self {
             id: joined.attached.workload,

@@ -83,6 +83,7 @@ fn known(ca: &ClusterCa) -> StateSnapshot {
         policy_digest: None,
         has_silent: false,
         scope: Default::default(),
+        listing: Default::default(),
     };
     let gateway = GatewayFacts {
         node: NodeId(u64::MAX - 1),

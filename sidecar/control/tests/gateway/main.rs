@@ -142,6 +142,7 @@ fn view(service: &str) -> ServiceView {
         policy_digest: None,
         has_silent: false,
         scope: Default::default(),
+        listing: Default::default(),
     };
     ServiceView { name: name(service), offers: vec![offer] }
 }

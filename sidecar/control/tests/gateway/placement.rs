@@ -21,6 +21,7 @@ async fn the_platform_replaces_an_assumed_zone_but_not_a_configured_one() {
             network_policies: None,
             remote_callers: Default::default(),
             restricts_egress: false,
+            member_of: Vec::new(),
         };
         world.tell(None, placement);
         let status = sidecar.control.addresses().placement();

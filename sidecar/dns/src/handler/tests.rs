@@ -21,6 +21,7 @@ impl MeshNames for All {
             vip: Vip::new(1).unwrap(),
             ports: vec!["80/http".parse().unwrap()].try_into().unwrap(),
             is_local: true,
+            details: Default::default(),
         })
     }
 

@@ -1,11 +1,11 @@
 //! Builds the answers for the authoritative zones.
 
-use super::{ServedZone, SrvPorts, ZoneNode, forward_name};
+use super::{ServedZone, ServedZoneKind, SrvPorts, ZoneNode, forward_name, member_name};
 use crate::config::{DnsConfig, zone};
 use crate::question::{DnsQuestion, wire_len};
 use crate::reply::{DnsReplyBuilder, ExtendedDnsError, QUESTION_NAME};
-use crate::{MeshNameError, ResolvedVip};
-use causeway_model::{Vip, VipName, VipRange};
+use crate::{MeshNameError, NameDetails, ResolvedMember, ResolvedVip};
+use causeway_model::{MemberName, Vip, VipName, VipRange};
 use hickory_proto::ProtoError;
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::rdata::{A, AAAA, PTR, SOA, SRV, TXT};
@@ -14,6 +14,9 @@ use std::time::Duration;
 
 /// The version of the multi-cluster DNS specification and its TTL (section 2.2 there).
 const SCHEMA_VERSION: (&str, u32) = ("1.0.0", 28_800);
+
+/// As in `pay.shop.svc.clusterset.local`.
+const CLUSTERSET_NAME_LABELS: usize = 5;
 
 /// The address families to answer with.
 #[derive(Clone, Copy, Debug)]
@@ -28,6 +31,13 @@ impl AnswerFamilies {
         let v6 = self.v6.then(|| RData::AAAA(AAAA(vip.v6())));
         v4.into_iter().chain(v6)
     }
+
+    fn of_member(self, member: &ResolvedMember) -> Vec<RData> {
+        if member.own_ips.is_empty() {
+            return self.of(member.vip).collect();
+        }
+        member.own_ips.iter().map(|ip| RData::from(*ip)).collect()
+    }
 }
 
 /// The result of looking up a query's name.
@@ -39,6 +49,8 @@ pub(crate) enum ZoneLookup {
     Service(Result<ResolvedVip, MeshNameError>, Option<SrvPorts>),
     /// The name of a virtual address.
     Reverse(Result<VipName, MeshNameError>),
+    /// The same if it is a member's.
+    ReverseMember(VipName, Option<MemberName>),
 }
 
 /// Writes answers for the authoritative zones.
@@ -105,9 +117,23 @@ impl ZoneAnswerWriter {
             }
             ZoneLookup::Service(Err(MeshNameError::Unknown), _) => AnswerRecords::NxDomain,
             ZoneLookup::Service(Ok(resolved), ports) => {
-                self.service(question.kind, resolved, *ports)
+                let none = NameDetails::default();
+                let details =
+                    if zone.kind == ServedZoneKind::ClusterSet { &resolved.details } else { &none };
+                self.service(question, resolved, details, ports.as_ref())
             }
-            ZoneLookup::Reverse(name) => self.reverse(question.kind, name.as_ref().ok()),
+            ZoneLookup::ReverseMember(name, member) => {
+                let service = forward_name(&self.mesh, &VipName::clusterset(name.service.clone()));
+                let both = member.as_ref().zip(service);
+                self.reverse(
+                    question.kind,
+                    both.and_then(|(member, service)| member_name(member, &service)),
+                )
+            }
+            ZoneLookup::Reverse(name) => self.reverse(
+                question.kind,
+                name.as_ref().ok().and_then(|name| forward_name(&self.mesh, name)),
+            ),
             ZoneLookup::Fixed(owner) => self.fixed(question.kind, owner, zone),
         };
         let code = match records {
@@ -147,11 +173,14 @@ impl ZoneAnswerWriter {
 
     fn service(
         &self,
-        kind: RecordType,
+        question: &DnsQuestion,
         resolved: &ResolvedVip,
-        ports: Option<SrvPorts>,
+        details: &NameDetails,
+        ports: Option<&SrvPorts>,
     ) -> AnswerRecords {
-        let has = |port| ports.is_none_or(|ports| ports.matches(port));
+        let kind = question.kind;
+        let members = &details.members;
+        let has = |port| ports.is_none_or(|ports| ports.matches(port, &details.named_ports));
         let numbers: Vec<u16> = match (kind, ports) {
             (RecordType::A | RecordType::AAAA, None) => Vec::new(),
             _ => resolved.ports.iter().filter(|&port| has(port)).map(|port| port.port).collect(),
@@ -161,22 +190,43 @@ impl ZoneAnswerWriter {
         }
         let leaf = ports.is_none_or(SrvPorts::is_leaf);
         match (kind, ports) {
-            (RecordType::A | RecordType::AAAA, None) => self.addresses(kind, resolved.vip),
+            (RecordType::A | RecordType::AAAA, None) => self.addresses(kind, resolved.vip, members),
             // One record set is enough to answer ANY (RFC 8482 section 4.1).
             (RecordType::ANY, None) if self.families.v4.is_some() => {
-                self.addresses(RecordType::A, resolved.vip)
+                self.addresses(RecordType::A, resolved.vip, members)
             }
-            (RecordType::ANY, None) => self.addresses(RecordType::AAAA, resolved.vip),
+            (RecordType::ANY, None) => self.addresses(RecordType::AAAA, resolved.vip, members),
             (RecordType::SRV | RecordType::ANY, _) if leaf && !numbers.is_empty() => {
+                if !members.is_empty() {
+                    return self.member_ports(question, &numbers, members);
+                }
                 AnswerRecords::Ports(numbers, ports.map_or(0, SrvPorts::labels), resolved.vip)
             }
             _ => AnswerRecords::NoData,
         }
     }
 
-    fn addresses(&self, kind: RecordType, vip: Vip) -> AnswerRecords {
-        let records: Vec<RData> =
-            self.families.of(vip).filter(|record| record.record_type() == kind).collect();
+    fn member_ports(
+        &self,
+        question: &DnsQuestion,
+        ports: &[u16],
+        members: &[ResolvedMember],
+    ) -> AnswerRecords {
+        let service = question.name.trim_to(CLUSTERSET_NAME_LABELS);
+        let mut records = Vec::new();
+        for target in members.iter().filter_map(|member| member_name(&member.name, &service)) {
+            records
+                .extend(ports.iter().map(|port| RData::SRV(SRV::new(0, 0, *port, target.clone()))));
+        }
+        AnswerRecords::Some(records, self.ttl)
+    }
+
+    fn addresses(&self, kind: RecordType, vip: Vip, members: &[ResolvedMember]) -> AnswerRecords {
+        let mut records: Vec<RData> = match members {
+            [] => self.families.of(vip).collect(),
+            _ => members.iter().flat_map(|member| self.families.of_member(member)).collect(),
+        };
+        records.retain(|record| record.record_type() == kind);
         if records.is_empty() {
             AnswerRecords::NoData
         } else {
@@ -184,8 +234,8 @@ impl ZoneAnswerWriter {
         }
     }
 
-    fn reverse(&self, kind: RecordType, name: Option<&VipName>) -> AnswerRecords {
-        match name.and_then(|name| forward_name(&self.mesh, name)) {
+    fn reverse(&self, kind: RecordType, name: Option<Name>) -> AnswerRecords {
+        match name {
             None => AnswerRecords::NxDomain,
             Some(name) if matches!(kind, RecordType::PTR | RecordType::ANY) => {
                 AnswerRecords::Some(vec![RData::PTR(PTR(name))], self.ttl)

@@ -40,7 +40,12 @@ impl Table {
             .collect();
         let vip = Vip::new(number).unwrap();
         let ports = ports.try_into().unwrap();
-        let resolved = ResolvedVip { vip, ports, is_local: !name.starts_with("far") };
+        let resolved = ResolvedVip {
+            vip,
+            ports,
+            is_local: !name.starts_with("far"),
+            details: Default::default(),
+        };
         self.known.insert(name.parse().unwrap(), resolved);
         self
     }

@@ -14,7 +14,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(super) struct ClientSourceDialer {
-    range: VipRange,
+    pub(super) range: VipRange,
     /// For each address of this host, its selector or the time of the last failed check.
     selectors: Mutex<BTreeMap<IpAddr, Result<SourceSelector, Instant>>>,
 }

@@ -13,6 +13,10 @@ pub(super) async fn connect_to(addr: SocketAddr, from: Option<IpAddr>) -> io::Re
     let socket = Socket::new(Domain::for_address(addr), Type::STREAM.nonblocking(), None)?;
     if let Some(ip) = from {
         defer_port_choice(&socket)?;
+        if ip.is_ipv6() {
+            // a local route is not enough to bind a virtual IPv6 address
+            socket.set_freebind_v6(true)?;
+        }
         socket.bind(&SocketAddr::new(ip, 0).into())?;
     }
     set_tcp_options(&socket, addr)?;

@@ -7,6 +7,7 @@ use crate::config::{LoopbackExposure, ServeSpec, SidecarConfig};
 use crate::host_ports::is_listening;
 use crate::peer::own_addresses;
 use crate::udp;
+use causeway_capture::has_local_route;
 use causeway_model::{HostPort, Transport};
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -164,17 +165,46 @@ impl AppUpstream {
             let addrs = tokio::net::lookup_host(host.to_string()).await?.collect();
             return Box::pin(connect_any(addrs)).await;
         }
-        for ip in &self.own_ips {
-            if let Some(tcp) = dialer.connect(self.at(*ip), sources).await {
-                self.set_refusing(false);
-                return Ok(tcp);
-            }
+        if let Some(tcp) = self.connect_from(dialer, sources).await {
+            self.set_refusing(false);
+            return Ok(tcp);
         }
         let result = self.connect_with_fallback().await;
         self.set_refusing(
             matches!(&result, Err(error) if error.kind() == ErrorKind::ConnectionRefused),
         );
         result
+    }
+
+    async fn connect_from(
+        &self,
+        dialer: &ClientSourceDialer,
+        sources: &[IpAddr],
+    ) -> Option<TcpStream> {
+        if dialer.range.contains(*sources.first()?) {
+            return Box::pin(self.connect_from_vip(sources)).await;
+        }
+        for ip in &self.own_ips {
+            if let Some(tcp) = dialer.connect(self.at(*ip), sources).await {
+                return Some(tcp);
+            }
+        }
+        None
+    }
+
+    /// Virtual addresses are local, so only an application on this host can reply to one.
+    async fn connect_from_vip(&self, vips: &[IpAddr]) -> Option<TcpStream> {
+        for addr in self.addrs() {
+            let vip = *vips.iter().find(|vip| vip.is_ipv4() == addr.is_ipv4())?;
+            let is_local = addr.ip().is_loopback() || self.own_ips.contains(&addr.ip());
+            if is_local
+                && has_local_route((vip, 0).into())
+                && let Ok(tcp) = connect_to(addr, Some(vip)).await
+            {
+                return Some(tcp);
+            }
+        }
+        None
     }
 
     async fn connect_with_fallback(&self) -> io::Result<TcpStream> {

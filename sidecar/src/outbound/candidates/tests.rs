@@ -42,6 +42,7 @@ fn offer(id: u32, place: &str, endpoints: Vec<EndpointView>) -> Offer {
         policy_digest: None,
         has_silent: false,
         scope: Default::default(),
+        listing: Default::default(),
     }
 }
 

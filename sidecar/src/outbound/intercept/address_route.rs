@@ -117,6 +117,7 @@ fn view_of(
         policy_digest: None,
         has_silent: false,
         scope: Default::default(),
+        listing: Default::default(),
     };
     Some(Arc::new(ServiceView { name: target.service.clone(), offers: vec![offer] }))
 }

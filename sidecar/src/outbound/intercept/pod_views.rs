@@ -161,6 +161,7 @@ mod tests {
                 policy_digest: None,
                 has_silent: false,
                 scope: Default::default(),
+                listing: Default::default(),
             };
             let handle = Some(causeway_model::ServiceHandle(7));
             let far = Offer { handle, ..own.clone() };

@@ -73,6 +73,7 @@ impl Cluster {
             policy_digest: None,
             has_silent: false,
             scope: Default::default(),
+            listing: Default::default(),
         }
     }
 

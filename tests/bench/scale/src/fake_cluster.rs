@@ -187,6 +187,7 @@ impl Peer {
             endpoints: (0..MAX_ENDPOINTS as u64).map(endpoint).collect(),
             policy_digest: None,
             has_silent: false,
+            listing: Default::default(),
         }
     }
 }

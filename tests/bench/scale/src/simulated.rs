@@ -201,6 +201,7 @@ impl SimulatedSidecar {
                 weight: 100,
                 overlay,
                 former: Vec::new(),
+                member: None,
             })
             .await?;
         stream.send(Subscribe { services: self.uses.clone() }).await?;

@@ -103,8 +103,14 @@ impl Member {
 async fn ask(connection: &Connection, service: &str, port: u16) -> StreamAnswer {
     let (send, recv) = connection.open_bi().await.unwrap();
     let service = service.parse().unwrap();
-    let header =
-        StreamHeader { service, port, protocol: Protocol::Tcp, trace: None, deadline_ms: 0 };
+    let header = StreamHeader {
+        service,
+        port,
+        protocol: Protocol::Tcp,
+        trace: None,
+        deadline_ms: 0,
+        member_of: None,
+    };
     let mut writer = FrameWriter::new(send);
     writer.send(&DataMessage::from(header)).await.unwrap();
     match timeout(SOON, FrameReader::new(recv).next::<DataMessage>()).await.unwrap().unwrap() {

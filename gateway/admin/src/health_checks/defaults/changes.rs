@@ -73,6 +73,14 @@ pub(super) const CHANGES: &[DefaultsChange] = &[
             document, or annotate the Kubernetes Service with causeway.mesh/failover=true",
         affected: Some(services_that_are_also_imported),
     },
+    DefaultsChange {
+        since: Defaults::V0_3,
+        name: "member addresses",
+        effect: "the clusterset name of a headless service resolves to its members, and servers \
+            see a member at its virtual IP",
+        preparation: "where an application allows callers by address, allow the virtual IPs too",
+        affected: None,
+    },
 ];
 
 fn services_that_are_also_imported(state: &GatewayState) -> BTreeSet<String> {

@@ -11,7 +11,7 @@ use causeway_presence::{PresenceTracker, WorkloadRow};
 use causeway_wire::addresses::{
     AddressAnswer, AddressListing, AddressQuery, AddressSummary, InstanceTarget, Placement,
 };
-use causeway_wire::control::AssignedPort;
+use causeway_wire::control::{AssignedPort, MAX_SERVED};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
@@ -72,6 +72,12 @@ impl PlatformView<'_> {
             network_policies: own.inbound_mode(),
             remote_callers: own.remote_callers(),
             restricts_egress: own.is_egress_enforced(),
+            member_of: own
+                .inventory
+                .memberships(&own.instance.name)
+                .take(MAX_SERVED)
+                .cloned()
+                .collect(),
         })
     }
 
@@ -105,7 +111,9 @@ impl PlatformView<'_> {
             }
             AddressOwners::Instances(instances) => instances,
         };
-        let running = instances.into_iter().map(|(one, port)| (one, port, self.sidecar_of(one)));
+        let running = instances
+            .into_iter()
+            .map(|(one, port)| (one, port, self.platform.sidecar_of(one, self.presence)));
         let Some((instance, port, row)) =
             running.max_by_key(|(.., row)| row.map(|row| row.attached))
         else {
@@ -118,14 +126,6 @@ impl PlatformView<'_> {
         let endpoint = row.map(|row| (Health::Healthy, row)).into_iter().collect();
         let endpoint = endpoint_views(&self.replica.cid_keys(&self.catalog), endpoint).pop();
         AddressAnswer::Instance { target, endpoint }
-    }
-
-    /// The newest sidecar of `instance`. One that was killed stays in presence for a moment.
-    fn sidecar_of(&self, instance: &NamedInstance) -> Option<&Arc<WorkloadRow>> {
-        let claims =
-            instance.platform.addresses.iter().flat_map(|ip| self.platform.workloads.at(*ip));
-        let rows = claims.filter_map(|workload| Some(self.presence.get(*workload)?.row));
-        rows.filter(|row| row.identity == instance.identity).max_by_key(|row| row.attached)
     }
 
     /// How to call the application's TCP `port`; `None` if its sidecar cannot accept that.

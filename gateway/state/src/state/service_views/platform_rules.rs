@@ -11,7 +11,7 @@ use causeway_inventory::{
     Inventory, LocalCandidate, NamedInstance, NetworkAccess, select_endpoints,
 };
 use causeway_model::{EvacuatedShares, Health, PortSet, ServiceName};
-use causeway_presence::WorkloadRow;
+use causeway_presence::{PresenceTracker, WorkloadRow};
 use causeway_wire::addresses::BalancingRules;
 use causeway_wire::view::ServiceView;
 
@@ -119,6 +119,16 @@ impl<'a> PlatformRules<'a> {
         ports.all(|port| allowed.contains(port.key()))
     }
 
+    /// Removes the endpoints of this cluster's named hosts that the client may not call.
+    pub(super) fn restrict_named_hosts(&self, presence: &PresenceTracker, view: &mut ServiceView) {
+        let own = view.offers.iter_mut().filter(|offer| offer.handle.is_none());
+        for host in own.flat_map(|offer| &mut offer.listing.members).filter(|one| !one.is_pod) {
+            host.endpoint.take_if(|endpoint| {
+                !presence.get(endpoint.instance).is_some_and(|one| self.may_call_host(one.row))
+            });
+        }
+    }
+
     /// Removes what the client may not call in other clusters.
     pub(super) fn restrict_remote(&mut self, catalog: &Catalog, view: &mut ServiceView) {
         let platform = self.inventory.service(self.name);
@@ -135,6 +145,7 @@ impl<'a> PlatformRules<'a> {
                 offer.healthy = 0;
                 offer.has_silent = false;
                 offer.endpoints.clear();
+                offer.listing.members.iter_mut().for_each(|member| member.endpoint = None);
             } else {
                 offer.ports = PortSet::try_from(open).unwrap_or_default();
             }

@@ -29,6 +29,7 @@ pub(super) fn view(service: &str, healthy: u32) -> ServiceView {
         policy_digest: None,
         has_silent: false,
         scope: Default::default(),
+        listing: Default::default(),
     };
     ServiceView { name: name(service), offers: vec![offer] }
 }

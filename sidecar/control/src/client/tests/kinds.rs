@@ -189,6 +189,7 @@ pub(super) fn placement(revision: u64, value: u16) -> Placement {
         network_policies: None,
         remote_callers: Default::default(),
         restricts_egress: false,
+        member_of: Vec::new(),
     }
 }
 

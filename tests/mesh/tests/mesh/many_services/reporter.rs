@@ -111,6 +111,7 @@ fn registration(services: Vec<ServiceName>) -> Register {
         weight: 100,
         overlay: Vec::new(),
         former: Vec::new(),
+        member: None,
     }
 }
 

@@ -1,0 +1,117 @@
+//! Lists the names of a service's ports and members.
+
+use super::{LocalEndpoint, endpoint_views};
+use crate::state::platform::PlatformState;
+use causeway_model::inventory::PlatformMember;
+use causeway_model::{Health, Label, MAX_MEMBERS, PortSet, ServiceAddressing, ServiceName};
+use causeway_presence::PresenceTracker;
+use causeway_wire::CidKeys;
+use causeway_wire::view::{MemberView, NameListing, ServiceView};
+use std::collections::BTreeMap;
+
+/// A larger service is not searched for named hosts, because that happens for each client.
+const MAX_SEARCHED: usize = 4 * MAX_MEMBERS;
+/// Keeps a view of many clusters within one frame.
+const MAX_NAMES_PER_VIEW: usize = 2048;
+
+/// What the listing of one service is made from.
+pub(super) struct ListingSources<'a> {
+    pub(super) name: &'a ServiceName,
+    pub(super) presence: &'a PresenceTracker,
+    pub(super) platform: Option<&'a PlatformState>,
+    pub(super) keys: &'a CidKeys,
+}
+
+impl ListingSources<'_> {
+    pub(super) fn listing(&self) -> NameListing {
+        let mut hosts = self.named_hosts();
+        let named: usize = hosts.values().map(Vec::len).sum();
+        let mut listing = NameListing::default();
+        if let Some(service) =
+            self.platform.and_then(|platform| platform.inventory.service(self.name))
+        {
+            listing.addressing = service.addressing;
+            listing.named_ports = service.named_ports.iter().take(PortSet::MAX).cloned().collect();
+            listing.members =
+                service.members.iter().map(|(host, pod)| self.pod(host, pod)).collect();
+            hosts.retain(|host, _| !service.members.contains_key(host));
+        } else if named > 0 && named == self.presence.counts(self.name).1 {
+            listing.addressing = ServiceAddressing::Headless;
+        }
+        listing.members.extend(hosts.into_iter().map(|(host, claims)| self.host(host, claims)));
+        truncate(&mut listing, MAX_MEMBERS);
+        listing
+    }
+
+    fn named_hosts(&self) -> BTreeMap<&Label, Vec<LocalEndpoint<'_>>> {
+        let mut hosts = BTreeMap::<_, Vec<_>>::new();
+        if self.presence.counts(self.name).1 > MAX_SEARCHED {
+            return hosts;
+        }
+        for row in self.presence.endpoints(self.name) {
+            if let Some(host) = &row.member
+                && let Some(served) = row.service(self.name)
+            {
+                hosts.entry(host).or_default().push((served.health, row));
+            }
+        }
+        hosts
+    }
+
+    /// Several processes claim a name during a restart. If two machines do, neither gets calls.
+    fn host(&self, host: &Label, mut claims: Vec<LocalEndpoint<'_>>) -> MemberView {
+        let rank = |(health, row): &LocalEndpoint<'_>| (*health != Health::Draining, row.attached);
+        let best = claims.iter().map(rank).max();
+        claims.retain(|claim| Some(rank(claim)) == best);
+        if claims.windows(2).any(|two| two[0].1.addresses().ne(two[1].1.addresses())) {
+            tracing::debug!(service = %self.name, %host, "several machines claim one member name");
+            claims.clear();
+        }
+        claims.sort_by_key(|(health, row)| (*health == Health::Healthy, row.workload));
+        let endpoint = endpoint_views(self.keys, claims).pop();
+        let is_published = endpoint.as_ref().is_some_and(|one| one.health == Health::Healthy);
+        MemberView { host: host.clone(), is_pod: false, is_published, endpoint }
+    }
+
+    fn pod(&self, host: &Label, pod: &PlatformMember) -> MemberView {
+        let instance =
+            self.platform.and_then(|platform| platform.inventory.instance(&pod.instance));
+        let row = self
+            .platform
+            .zip(instance)
+            .and_then(|(platform, instance)| platform.sidecar_of(instance, self.presence));
+        // A client that names a pod ignores its readiness.
+        let endpoint = row.map(|row| match row.service(self.name) {
+            Some(_) => (Health::Healthy, row),
+            None => (Health::Draining, row),
+        });
+        MemberView {
+            host: host.clone(),
+            is_pod: true,
+            is_published: pod.published
+                && instance.is_some_and(|one| !one.platform.addresses.is_empty()),
+            endpoint: endpoint_views(self.keys, endpoint.into_iter().collect()).pop(),
+        }
+    }
+}
+
+/// Shortens the listings of the farthest clusters if `view` has too many names.
+pub(super) fn limit_names(view: &mut ServiceView) {
+    let mut left = MAX_NAMES_PER_VIEW;
+    for offer in &mut view.offers {
+        truncate(&mut offer.listing, left);
+        left -= offer.listing.members.len();
+        offer.listing.named_ports.truncate(left);
+        left -= offer.listing.named_ports.len();
+    }
+}
+
+/// The service's name must still lead to the members that are left out.
+fn truncate(listing: &mut NameListing, limit: usize) {
+    if listing.members.len() > limit {
+        // keeps the lowest ordinals
+        listing.members.sort_by_key(|member| member.host.as_str().len());
+        listing.members.truncate(limit);
+        listing.addressing = ServiceAddressing::Balanced;
+    }
+}

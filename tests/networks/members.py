@@ -1,0 +1,98 @@
+"""Named members of one service in two clusters. Each application reports what it sees."""
+
+import socket
+from contextlib import suppress
+from functools import partial
+from itertools import product
+from pathlib import Path
+from threading import Thread
+
+from cluster import Cluster
+from line import Line
+from sites import Site
+from system import expect, inside, new_socket, run, wait_for
+
+SERVICE = "db.test.svc.clusterset.local"
+PORT = 7000
+
+
+class Member:
+    """An application that listens on the wildcard address, at the port that it also calls."""
+
+    def __init__(self, cluster: Cluster, index: int) -> None:
+        self.cluster, self.index = cluster, index
+        self.host = cluster.site.host(index)
+        self.name = f"db-{index}.{cluster.name}.{SERVICE}"
+        cluster.site.create_host(index)
+        self.tcp, self.udp = new_socket(self.host), new_socket(self.host, socket.SOCK_DGRAM)
+        self.tcp.bind(("", PORT))
+        self.udp.bind(("", PORT))
+        self.tcp.listen()
+        for serve in (self._serve_tcp, self._serve_udp):
+            Thread(target=serve, daemon=True).start()
+        cluster.start_member(index, PORT)
+
+    def _serve_tcp(self) -> None:
+        while True:
+            connection, (source, _) = self.tcp.accept()
+            with connection, suppress(ConnectionError):
+                connection.sendall(f"{self.name} {source}".encode())
+
+    def _serve_udp(self) -> None:
+        while True:
+            self.udp.sendto(self.name.encode(), self.udp.recvfrom(99)[1])
+
+    def resolve(self, name: str) -> list[str]:
+        with inside(self.host):
+            return sorted(socket.gethostbyname_ex(name)[2])
+
+    def call(self, address: str, kind: socket.SocketKind = socket.SOCK_STREAM) -> list[str]:
+        with new_socket(self.host, kind) as connection:
+            connection.settimeout(8)
+            connection.connect((address, PORT))
+            connection.send(b"")
+            return connection.recv(999).decode().split()
+
+
+def expect_addresses(client: Member, server: Member) -> None:
+    [address] = client.resolve(server.name)
+    seen = client.call(address)
+    expect(seen == [server.name, *server.resolve(client.name)], f"{client.name} got {seen}")
+    expect(server.call(seen[1])[0] == client.name, "the call back has reached another member")
+    expect(client.call(address, socket.SOCK_DGRAM) == [server.name], "UDP has reached another")
+    with inside(server.host):
+        expect(socket.gethostbyaddr(seen[1])[0] == client.name, "the reverse lookup differs")
+
+
+def expect_no_failover(client: Member, server: Member) -> None:
+    [address] = client.resolve(server.name)
+    process = server.cluster.processes[server.index]
+    process.kill()
+    process.wait()
+    for _ in range(2):
+        with suppress(OSError):
+            expect(not client.call(address), "another member has answered")
+    server.cluster.start_member(server.index, PORT)
+    expect(client.resolve(server.name) == [address], "the address has changed")
+    expect_addresses(client, server)
+
+
+def test() -> None:
+    Path("resolv.conf").write_text("nameserver 127.0.0.1\n")
+    run("mount --bind resolv.conf /etc/resolv.conf")
+    sites = Site("a"), Site("b")
+    for site in sites:
+        site.create()
+    _line = Line(*sites, mbit=50)
+    a, b = (Cluster(site, "--defaults 0.3") for site in sites)
+    a.accept(b)
+    members = [Member(cluster, index) for cluster in (a, b) for index in (20, 21)]
+    for client, server in product(members, members):
+        wait_for(f"{server.name} resolves", partial(client.resolve, server.name))
+    for client, server in product(members, members):
+        expect_addresses(client, server)
+    client = members[0]
+    each = sorted(client.resolve(member.name)[0] for member in members)
+    expect(client.resolve(SERVICE) == each, f"the service has {client.resolve(SERVICE)}")
+    for server in members[1:3]:
+        expect_no_failover(client, server)
