@@ -78,6 +78,8 @@ pub struct Offer {
 pub struct NameListing {
     /// The linked cluster has not sent it yet.
     pub is_pending: bool,
+    /// Whether its gateway had a platform's inventory, which it lacks just after a start.
+    pub has_inventory: bool,
     /// What the clusterset name resolves to.
     pub addressing: ServiceAddressing,
     /// The ports that have names.
@@ -86,6 +88,13 @@ pub struct NameListing {
     /// The endpoints that have names.
     #[serde(deserialize_with = "at_most::<_, _, MAX_MEMBERS>")]
     pub members: Vec<MemberView>,
+}
+
+impl NameListing {
+    /// Whether the `earlier` listing must be kept, because this one's gateway knows less.
+    pub fn knows_less_than(&self, earlier: &Self) -> bool {
+        self.is_pending || earlier.has_inventory && !self.has_inventory
+    }
 }
 
 /// An endpoint with a name of its own.

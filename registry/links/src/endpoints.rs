@@ -65,6 +65,11 @@ impl EndpointCache {
         for member in &mut accepted.listing.members {
             member.endpoint.take_if(|endpoint| !self.is_acceptable(endpoint));
         }
+        if let Some(cached) = self.cached.get(&accepted.handle)
+            && accepted.listing.knows_less_than(&cached.listing)
+        {
+            accepted.listing.clone_from(&cached.listing);
+        }
         let change = EndpointChange {
             changed: self.cached.get(&frame.handle) != Some(&accepted),
             dropped: count - accepted.endpoints.len(),

@@ -29,7 +29,8 @@ impl MemberFilter {
         if let Some(offer) = view.offers.iter().find(|offer| offer.cluster.id == *cluster) {
             match offer.listing.members.iter().find(|listed| listed.host == member.host) {
                 Some(listed) => member.clone_from(listed),
-                None if offer.listing.is_pending => {}
+                None if offer.listing.is_pending
+                    || member.is_pod && !offer.listing.has_inventory => {}
                 None => {
                     *member = MemberView { is_published: false, endpoint: None, ..member.clone() }
                 }
@@ -66,5 +67,35 @@ fn only(member: &MemberView, offer: &Offer) -> Offer {
         evacuated: EvacuatedShares::default(),
         listing: NameListing { members: vec![member.clone()], ..NameListing::default() },
         ..*offer
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::names::tests::view;
+
+    #[test]
+    fn only_a_gateway_with_the_inventory_can_remove_a_pod() {
+        let pod = MemberView {
+            host: "db-0".parse().unwrap(),
+            is_pod: true,
+            is_published: true,
+            endpoint: None,
+        };
+        let mut view = view("db.shop", &["80"]);
+        let name = VipName::member(view.name.clone(), &name_in(&view.offers[0], &pod));
+        let mut filter = MemberFilter::new(name);
+        let mut is_published = |listing| {
+            view.offers[0].listing = listing;
+            filter.apply(&view).map(|view| view.offers[0].listing.members[0].is_published)
+        };
+        let pending = NameListing { is_pending: true, ..NameListing::default() };
+        let empty = NameListing { has_inventory: true, ..NameListing::default() };
+        assert_eq!(is_published(pending.clone()), None);
+        assert_eq!(is_published(NameListing { members: vec![pod], ..empty.clone() }), Some(true));
+        assert_eq!(is_published(pending), Some(true));
+        assert_eq!(is_published(NameListing::default()), Some(true));
+        assert_eq!(is_published(empty), Some(false));
     }
 }

@@ -81,7 +81,7 @@ fn vip(count: usize) -> Vip {
     Vip::new(u32::try_from(count).unwrap() + 1).unwrap()
 }
 
-fn view(service: &str, offers: &[&str]) -> ServiceView {
+pub(super) fn view(service: &str, offers: &[&str]) -> ServiceView {
     let offer = |(id, ports): (u32, &&str)| Offer {
         cluster: ClusterFacts {
             name: format!("c{id}").parse().unwrap(),

@@ -65,14 +65,16 @@ fn pinned(all: ServiceWatch, cluster: ClusterName) -> ServiceWatch {
     restricted(all, move |offer| offer.cluster.name == cluster)
 }
 
-/// Restricts `all` to some offers. They keep their listings while another gateway fetches them.
+/// Restricts `all` to some offers. They keep their listings while a gateway lacks them.
 fn restricted(all: ServiceWatch, keeps: impl Fn(&Offer) -> bool + Send + 'static) -> ServiceWatch {
     let mut listings = BTreeMap::new();
     mapped(all, move |view| {
         let mut view = view.clone();
         view.offers.retain(&keeps);
-        for offer in view.offers.iter_mut().filter(|offer| offer.listing.is_pending) {
-            if let Some(known) = listings.remove(&offer.cluster.id) {
+        for offer in &mut view.offers {
+            if let Some(known) = listings.remove(&offer.cluster.id)
+                && offer.listing.knows_less_than(&known)
+            {
                 offer.listing = known;
             }
         }

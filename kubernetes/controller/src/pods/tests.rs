@@ -359,3 +359,35 @@ fn a_listed_address_is_served_by_the_pod_that_has_it_in_that_namespace() {
     pods.set_instance(&"a".into(), None);
     assert_eq!(lines(pods.take_changes()), ["a"]);
 }
+
+#[test]
+fn an_export_names_the_ports_and_pods_of_a_headless_service() {
+    let mut pods = PodServices::default();
+    let mut db = service("db", 1, &json!([{ "name": "http", "port": 80 }]));
+    db.spec.as_mut().unwrap().cluster_ip = Some("None".into());
+    pods.set_service(&db);
+    let mut slice = slice("db-1", "db", WEB, &[("a", ready(true)), ("b", ready(false))]);
+    slice.metadata.labels.as_mut().unwrap().insert(crate::labels::HEADLESS.into(), String::new());
+    slice.endpoints[0].hostname = Some("db-0".into());
+    pods.set_slice(&slice);
+    sidecar(&mut pods, "a");
+    assert!(pods.take_rerouted().remove(0).1.unwrap().members.is_empty());
+
+    pods.set_exported(ObjectKey::of(&db.metadata), "ServiceExport", ExportMetadata::default());
+    let entry = pods.take_rerouted().remove(0).1.unwrap();
+    assert_eq!(entry.named_ports[0].1.port, 8080);
+    let members = json!({
+        "db-0": { "instance": "a", "published": true },
+        "10-1-0-1": { "instance": "b", "published": false },
+    });
+    assert_eq!(json!(entry.members), members);
+}
+
+#[test]
+fn the_service_of_an_import_is_not_closed() {
+    let mut pods = PodServices::default();
+    let mut derived = service("db-clusterset", 1, &json!([{ "port": 80 }]));
+    derived.metadata.labels = Some([(crate::labels::IMPORTED_LABEL.into(), "true".into())].into());
+    pods.set_service(&derived);
+    assert!(pods.take_rerouted().remove(0).1.unwrap().has_endpoints);
+}

@@ -116,7 +116,7 @@ impl KubernetesIps {
         if name.ports().and_then(|ports| ports.protocol(port)).is_none() || !name.is_local() {
             return Ok(None);
         }
-        let route = OutboundRoute::to(&name, port);
+        let route = OutboundRoute { is_virtual: false, ..OutboundRoute::to(&name, port) };
         if kind == AddressKind::ClusterIp {
             return Ok(Some(route));
         }

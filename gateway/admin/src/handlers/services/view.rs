@@ -167,6 +167,7 @@ pub(super) mod tests {
             evacuated: Default::default(),
             policy_digest: None,
             has_silent: false,
+            listing: Default::default(),
             scope: Default::default(),
             identities: vec![format!("spiffe://{name}.mesh/ns/shop/sa/payments").parse().unwrap()],
             cluster,

@@ -2,7 +2,7 @@
 
 use super::{LocalEndpoint, endpoint_views};
 use crate::state::platform::PlatformState;
-use causeway_model::inventory::PlatformMember;
+use causeway_model::inventory::{PlatformMember, PlatformService};
 use causeway_model::{Health, Label, MAX_MEMBERS, PortSet, ServiceAddressing, ServiceName};
 use causeway_presence::PresenceTracker;
 use causeway_wire::CidKeys;
@@ -26,11 +26,15 @@ impl ListingSources<'_> {
     pub(super) fn listing(&self) -> NameListing {
         let mut hosts = self.named_hosts();
         let named: usize = hosts.values().map(Vec::len).sum();
-        let mut listing = NameListing::default();
+        let mut listing =
+            NameListing { has_inventory: self.platform.is_some(), ..NameListing::default() };
         if let Some(service) =
             self.platform.and_then(|platform| platform.inventory.service(self.name))
         {
-            listing.addressing = service.addressing;
+            if service.addressing != ServiceAddressing::Balanced && !self.has_unnamed_host(service)
+            {
+                listing.addressing = service.addressing;
+            }
             listing.named_ports = service.named_ports.iter().take(PortSet::MAX).cloned().collect();
             listing.members =
                 service.members.iter().map(|(host, pod)| self.pod(host, pod)).collect();
@@ -41,6 +45,18 @@ impl ListingSources<'_> {
         listing.members.extend(hosts.into_iter().map(|(host, claims)| self.host(host, claims)));
         truncate(&mut listing, MAX_MEMBERS);
         listing
+    }
+
+    /// Compares identities, because the inventory may have lost a pod before presence has.
+    fn has_unnamed_host(&self, service: &PlatformService) -> bool {
+        let pods = service
+            .members
+            .values()
+            .filter_map(|pod| self.platform?.inventory.instance(&pod.instance));
+        let mut identities: Vec<_> = pods.map(|pod| &pod.identity).collect();
+        identities.dedup();
+        let mut rows = self.presence.endpoints(self.name).take(MAX_SEARCHED);
+        rows.any(|row| row.member.is_none() && !identities.contains(&&row.identity))
     }
 
     fn named_hosts(&self) -> BTreeMap<&Label, Vec<LocalEndpoint<'_>>> {
@@ -76,10 +92,14 @@ impl ListingSources<'_> {
     fn pod(&self, host: &Label, pod: &PlatformMember) -> MemberView {
         let instance =
             self.platform.and_then(|platform| platform.inventory.instance(&pod.instance));
-        let row = self
-            .platform
-            .zip(instance)
-            .and_then(|(platform, instance)| platform.sidecar_of(instance, self.presence));
+        let row = self.platform.zip(instance).and_then(|(platform, instance)| {
+            // Replicas share an identity, so a reused address could lead to another one.
+            let is_reused = |ip: &_| platform.inventory.instances_at(*ip).count() > 1;
+            if instance.platform.addresses.iter().any(is_reused) {
+                return None;
+            }
+            platform.sidecar_of(instance, self.presence)
+        });
         // A client that names a pod ignores its readiness.
         let endpoint = row.map(|row| match row.service(self.name) {
             Some(_) => (Health::Healthy, row),
