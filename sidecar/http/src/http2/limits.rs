@@ -12,7 +12,7 @@ pub(super) const MIN_STREAM_WINDOW: u32 = 32 << 10;
 /// This many full windows would reach the memory limit.
 const WINDOWS_PER_LIMIT: u64 = 4096;
 
-/// The initial stream window toward applications.
+/// The initial stream window.
 pub(super) static APPLICATION_WINDOW: LazyLock<u32> = LazyLock::new(|| {
     let share = causeway_runtime::memory::limit().unwrap_or(u64::MAX) / WINDOWS_PER_LIMIT;
     u32::try_from(share).unwrap_or(u32::MAX).clamp(MIN_STREAM_WINDOW, MAX_STREAM_WINDOW)
@@ -22,8 +22,6 @@ pub(super) static APPLICATION_WINDOW: LazyLock<u32> = LazyLock::new(|| {
 #[derive(Clone, Copy, Debug)]
 pub struct Http2Limits {
     pub(super) max_streams: u32,
-    /// `None` for [`APPLICATION_WINDOW`].
-    pub(super) stream_window: Option<u32>,
     pub(super) connection_window: u32,
     /// How many requests it may cancel before their response, beyond half of all.
     pub(super) max_cancelled: u64,
@@ -35,7 +33,6 @@ impl Http2Limits {
     /// For an application of the cluster.
     pub const APPLICATION: Self = Self {
         max_streams: 1000,
-        stream_window: None,
         connection_window: CONNECTION_WINDOW,
         max_cancelled: u64::MAX,
         send_timeout: None,
@@ -43,10 +40,11 @@ impl Http2Limits {
 
     /// For a client on the internet.
     pub fn outside(send_timeout: Duration) -> Self {
+        let max_streams = 100;
         Self {
-            max_streams: 100,
-            stream_window: Some(MAX_STREAM_WINDOW),
-            connection_window: 1 << 20,
+            max_streams,
+            // h2 holds back up to a third, and stalled streams must not block others
+            connection_window: 2 * max_streams * *APPLICATION_WINDOW,
             max_cancelled: 200,
             send_timeout: Some(send_timeout),
         }

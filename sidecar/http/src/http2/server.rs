@@ -45,7 +45,7 @@ where
     B: Body<Data = Bytes> + Send + Unpin + 'static,
     B::Error: ResetCode + Send,
 {
-    let stream_window = limits.stream_window.unwrap_or(*APPLICATION_WINDOW);
+    let stream_window = *APPLICATION_WINDOW;
     let mut builder = Builder::new();
     builder
         .initial_window_size(stream_window)

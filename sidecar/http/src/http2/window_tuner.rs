@@ -18,15 +18,17 @@ const ROUND_TRIPS: u128 = 4;
 /// A closer sender needs no larger window.
 const MIN_RTT: Duration = Duration::from_millis(2);
 const MAX_RESERVATION: u32 = 64 << 20;
+/// Streams that stall in turn keep the windows they had. For 100, that adds up to this many.
+const STALLED_RESERVATIONS: u32 = 4;
 /// Measurements start after this much data.
 const FIRST_PING_BYTES: u64 = 128 << 10;
 /// gRPC servers close a connection with many pings.
 const PINGS: u8 = 2;
 
-/// What all connections may still reserve: a quarter of the memory limit, and at most 256 MiB.
+/// What all connections may still reserve: an eighth of the memory limit, and at most 256 MiB.
 static BUDGET: LazyLock<Mutex<u32>> = LazyLock::new(|| {
-    let quarter = memory::limit().and_then(|limit| u32::try_from(limit / 4).ok());
-    Mutex::new(quarter.unwrap_or(u32::MAX).min(256 << 20))
+    let share = memory::limit().and_then(|limit| u32::try_from(limit / 8).ok());
+    Mutex::new(share.unwrap_or(u32::MAX).min(256 << 20))
 });
 
 /// The bodies that one connection receives. Returning their credit wakes its tuner.
@@ -95,7 +97,8 @@ impl WindowTuner {
         }
         let increase = if memory::is_critical() { 0 } else { self.reserved / self.shares() };
         let stream = self.initial_window + increase;
-        let windows = TunedWindows { stream, connection_increase: self.reserved };
+        let windows =
+            TunedWindows { stream, connection_increase: STALLED_RESERVATIONS * self.reserved };
         if (stream != self.window || self.has_shrunk) && apply(windows).is_ok() {
             if self.has_shrunk {
                 self.announce_credit();

@@ -28,7 +28,7 @@ fn delay(mut from: ReadHalf<DuplexStream>, mut to: WriteHalf<DuplexStream>) {
     });
 }
 
-/// Connects to a server that responds when it has read the body.
+/// Connects to a server that responds when it has read the body, and ignores a PUT.
 async fn connect() -> SendRequest<Bytes> {
     let (client, near) = duplex(1 << 16);
     let (far, server) = duplex(1 << 16);
@@ -37,6 +37,9 @@ async fn connect() -> SendRequest<Bytes> {
     delay(far.0, near.1);
     let limits = Http2Limits::outside(Duration::from_secs(30));
     tokio::spawn(serve_http2(server, limits, std::future::pending(), |request, _| async {
+        if request.method() == "PUT" {
+            std::future::pending::<()>().await;
+        }
         let mut body = request.into_body();
         while body.frame().await.is_some() {}
         Response::new(body)
@@ -81,4 +84,20 @@ async fn a_paused_upload_continues_after_its_window_has_shrunk() {
     sleep(RTT * 10).await;
     body.send_data(vec![0; 2 << 20].into(), true).unwrap();
     timeout(RTT * 100, response).await.unwrap().unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn stalled_uploads_do_not_block_their_connection() {
+    let sender = connect().await;
+    upload(&sender, 4 << 20).await;
+    let data = Bytes::from(vec![0; 64 << 20]);
+    let mut stalled = Vec::new();
+    for _ in 0..99 {
+        let request = Request::put("http://app/").body(()).unwrap();
+        let mut stream =
+            sender.clone().ready().await.unwrap().send_request(request, false).unwrap();
+        stream.1.send_data(data.clone(), true).unwrap();
+        stalled.push(stream);
+        timeout(RTT * 4, upload(&sender, 100)).await.unwrap();
+    }
 }
