@@ -30,6 +30,7 @@ mod policy_barrier;
 mod refusal;
 mod request;
 mod silence_hold;
+mod stream_limit;
 mod stream_request;
 mod udp;
 mod unmeshed_caller;
@@ -61,6 +62,7 @@ use authorization::{CallPolicies, authorize_opaque, wait_revoked};
 use call::{InboundCall, port_of};
 use causeway_model::{Defaults, Protocol, ReasonCode, ServiceName};
 use causeway_policy::InboundPolicy;
+use causeway_runtime::memory::has_room_for;
 use causeway_runtime::workers::spawn_in_place;
 use causeway_runtime::{Drain, InSpan, Tasks, Workers};
 use causeway_transport::{
@@ -76,6 +78,7 @@ use silence_hold::CallPath;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
+use stream_limit::{StreamLimitStep, next_step};
 use stream_request::serve_stream_request;
 use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
@@ -178,18 +181,24 @@ impl InboundProxy {
             if batch == 0 {
                 tokio::task::yield_now().await;
             }
-            let halves = match peer.connection.accept_bi().await {
+            let step =
+                next_step(peer.streams(), allowed, self.limits.max_streams_per_peer, has_room_for);
+            if let StreamLimitStep::Raise(raised) = step {
+                allowed = raised;
+                peer.connection.set_max_concurrent_bi_streams(VarInt::from_u32(allowed));
+            }
+            let accepted = tokio::select! {
+                biased;
+                accepted = peer.connection.accept_bi() => accepted,
+                () = peer.readers.flow_control().withhold_streams(),
+                if step == StreamLimitStep::Wait => continue,
+            };
+            let halves = match accepted {
                 Ok(halves) => peer.readers.flow_control().wrap(halves),
                 Err(error) => return error,
             };
             let lease = peer.lease();
             peer.readers.flow_control().wait_for_room().await;
-            // each allowed stream costs memory even if never opened, so raise the limit only with
-            // use
-            if peer.streams() > allowed / 2 && allowed < self.limits.max_streams_per_peer {
-                allowed = allowed.saturating_mul(2).min(self.limits.max_streams_per_peer);
-                peer.connection.set_max_concurrent_bi_streams(VarInt::from_u32(allowed));
-            }
             Arc::clone(self).spawn_stream(lease, halves);
         }
     }

@@ -31,6 +31,12 @@ pub fn is_critical() -> bool {
     cgroup::limit().is_some_and(|limit| used_percent(limit) >= CRITICAL_PERCENT)
 }
 
+/// Whether `bytes` more would still leave room for new work.
+pub fn has_room_for(bytes: u64) -> bool {
+    cgroup::limit()
+        .is_none_or(|limit| used_percent(limit) + bytes * 100 / limit.max(1) < FULL_PERCENT)
+}
+
 /// Whether new work has to [wait](wait_for_room).
 pub fn is_full() -> bool {
     cgroup::limit().is_some_and(|limit| used_percent(limit) >= FULL_PERCENT)
@@ -46,19 +52,27 @@ pub async fn wait_for_room() {
 }
 
 async fn wait_in_turn(limit: u64) {
-    static WARNED_AT: Mutex<Option<Instant>> = Mutex::const_new(None);
-    let mut warned_at = WARNED_AT.lock().await;
+    static QUEUE: Mutex<()> = Mutex::const_new(());
+    let _turn = QUEUE.lock().await;
     sleep(ADMISSION_INTERVAL).await;
     while used_percent(limit) >= FULL_PERCENT {
-        if warned_at.is_none_or(|time| time.elapsed() >= WARNING_INTERVAL) {
-            *warned_at = Some(Instant::now());
-            tracing::warn!(
-                "new calls wait, because {FULL_PERCENT} % of the cgroup's memory limit of {} MiB \
-                 is in use: raise that limit",
-                limit >> 20
-            );
-        }
+        warn_waiting();
         sleep(FULL_CHECK_INTERVAL).await;
+    }
+}
+
+/// Logs that new calls wait for memory, at most twice a minute.
+pub fn warn_waiting() {
+    static WARNED_AT: Mutex<Option<Instant>> = Mutex::const_new(None);
+    if let Ok(mut warned_at) = WARNED_AT.try_lock()
+        && warned_at.is_none_or(|time| time.elapsed() >= WARNING_INTERVAL)
+    {
+        *warned_at = Some(Instant::now());
+        tracing::warn!(
+            "new calls wait, to stay below {FULL_PERCENT} % of the cgroup's memory limit of {} \
+             MiB: raise that limit",
+            cgroup::limit().unwrap_or(0) >> 20
+        );
     }
 }
 

@@ -344,6 +344,9 @@ fn record_acceptance(access: &mut AccessLogEntry, peer: &StreamPeer, began: Inst
     // an earlier acceptance comes together with the response
     if began.elapsed() >= REQUEST_ACCEPT_DELAY {
         access.mark_waiting();
+        if let Some(peer) = peer.sidecar() {
+            peer.readers.flow_control().on_acceptance(began.elapsed());
+        }
     }
 }
 

@@ -5,11 +5,12 @@ use causeway_runtime::memory;
 use causeway_wire::data::BacklogNotice;
 use std::pin::pin;
 use std::time::Duration;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 const NOTICE_INTERVAL: Duration = Duration::from_millis(250);
 /// Covers a retransmission, and the reply to the last stream that has waited.
 const NOTICE_LIFETIME: Duration = Duration::from_secs(3);
+const LATE_ACCEPTANCE: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default)]
 pub(super) struct BacklogNotices {
@@ -36,6 +37,21 @@ impl FlowControl {
         }
     }
 
+    /// Waits one interval, while the peer lacks streams because of this process's memory.
+    pub async fn withhold_streams(&self) {
+        memory::warn_waiting();
+        self.send_backlog_notice();
+        sleep(NOTICE_INTERVAL).await;
+    }
+
+    /// Records that the peer has accepted a stream after `wait`. If it is short of CPU, that shows
+    /// that it is working through a backlog.
+    pub fn on_acceptance(&self, wait: Duration) {
+        if wait > LATE_ACCEPTANCE {
+            self.lock().backlog.on_notice();
+        }
+    }
+
     fn send_backlog_notice(&self) {
         let state = &mut *self.lock();
         let is_due = state.backlog.sent_at.is_none_or(|time| time.elapsed() >= NOTICE_INTERVAL);
@@ -45,7 +61,7 @@ impl FlowControl {
         }
     }
 
-    /// Whether new streams wait for the peer's memory.
+    /// Whether new streams wait for the peer's memory or CPU.
     pub fn has_backlog(&self) -> bool {
         self.backlog_end().is_some()
     }

@@ -1,0 +1,58 @@
+//! Raises the number of streams that a peer may open, as it uses them.
+//!
+//! Each allowed stream costs some memory even if it is never opened, and the peer can fill its
+//! initial credit before it is accepted.
+
+use causeway_wire::data::INITIAL_CREDIT;
+
+/// What to do about a peer's stream limit.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum StreamLimitStep {
+    Keep,
+    Raise(u32),
+    /// The peer may need more streams, but there is no memory for them.
+    Wait,
+}
+
+/// The next step for a peer that has `open` of its `allowed` streams, and may get up to `most`.
+pub(super) fn next_step(
+    open: u32,
+    allowed: u32,
+    most: u32,
+    has_room_for: impl Fn(u64) -> bool,
+) -> StreamLimitStep {
+    if open <= allowed / 2 || allowed >= most {
+        return StreamLimitStep::Keep;
+    }
+    let credit = |limit: u32| u64::from(limit.saturating_sub(open)) * INITIAL_CREDIT;
+    let doubled = allowed.saturating_mul(2).min(most);
+    // accepted streams need more than their credit, and other peers need memory too
+    if has_room_for(4 * credit(doubled)) {
+        return StreamLimitStep::Raise(doubled);
+    }
+    // quinn announces only more than an eighth of the limit
+    if open < allowed - allowed / 8 {
+        return StreamLimitStep::Keep;
+    }
+    let raised = (allowed + allowed / 7 + 2).min(most);
+    if has_room_for(credit(raised)) {
+        StreamLimitStep::Raise(raised)
+    } else {
+        StreamLimitStep::Wait
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_credit_of_unopened_streams_fits_into_free_memory() {
+        let step =
+            |open, free_mib: u64| next_step(open, 1024, 20_000, |bytes| bytes < free_mib << 20);
+        assert_eq!(step(513, 1024), StreamLimitStep::Raise(2048));
+        assert_eq!(step(513, 10), StreamLimitStep::Keep);
+        assert_eq!(step(1000, 10), StreamLimitStep::Raise(1172));
+        assert_eq!(step(1000, 2), StreamLimitStep::Wait);
+    }
+}
