@@ -151,7 +151,7 @@ async fn start(
     let plaintext = plaintext::start(&config, &mut sockets, &admission, &drain, &runtime)?;
     let closed = addresses::closed(&config);
     let udp_ports = udp_ports::resume(&config);
-    let overlay = overlay(&config, &data, sockets.is_successor()).await?;
+    let overlay = overlay(&config, &data, sockets.has_predecessor()).await?;
     metrics.registry(|registry| overlay.metrics().register(registry));
     let credential = credential(&config)?;
     let direct = direct(credential.as_ref(), overlay.local_addr());
@@ -283,7 +283,7 @@ fn serve_telemetry(
 async fn overlay(
     config: &SidecarConfig,
     data: &Workers,
-    successor: bool,
+    has_predecessor: bool,
 ) -> Result<Overlay, SidecarError> {
     let bind = async |addr: SocketAddr| {
         let settings = config.transport.clone();
@@ -292,7 +292,7 @@ async fn overlay(
     };
     let addr = config.overlay;
     let bound = match bind(addr).await? {
-        Err(error) if successor && error.kind() == ErrorKind::AddrInUse => {
+        Err(error) if has_predecessor && error.kind() == ErrorKind::AddrInUse => {
             let free = SocketAddr::new(addr.ip(), 0);
             tracing::info!(
                 overlay = %addr,

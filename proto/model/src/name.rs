@@ -59,8 +59,8 @@ impl ClusterName {
         Self(Label(Self::CLUSTERSET.into()))
     }
 
-    /// In a [`crate::VipName`], it stands for the member `host` of this cluster. Both names together
-    /// may be too long for a label, so it has their hash.
+    /// In a [`crate::VipName`], it stands for the member `host` of this cluster. Both names
+    /// together may be too long for a label, so it has their hash.
     pub(crate) fn member(&self, host: &Label) -> Self {
         let hash = Sha256::digest(format!("{host}.{self}"));
         let hash = hash.iter().take(16).fold(0, |bits, byte| bits << 8 | u128::from(*byte));

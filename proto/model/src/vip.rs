@@ -152,7 +152,7 @@ impl VipName {
         self.cluster.as_ref().is_some_and(ClusterName::is_clusterset)
     }
 
-    /// The name of one member of `service`. Earlier releases can store it, so looking it up does not
+    /// The name of one member of `service`. Earlier releases can store it, so a lookup does not
     /// prevent a rollback.
     pub fn member(service: ServiceName, member: &MemberName) -> Self {
         Self { service, cluster: Some(member.cluster.member(&member.host)) }

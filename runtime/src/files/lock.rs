@@ -3,9 +3,10 @@
 use super::{DiskError, open_no_follow};
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, Read, Seek, Write};
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The name of the lock file.
 const LOCK_FILE: &str = "lock";
@@ -14,7 +15,7 @@ const LOCK_FILE: &str = "lock";
 /// not removed.
 #[derive(Debug)]
 pub struct DirLock {
-    file: File,
+    file: Mutex<File>,
     path: PathBuf,
 }
 
@@ -29,18 +30,49 @@ impl DirLock {
     /// # Errors
     /// The file cannot be written. The lock is still held.
     pub fn write_pid(&self) -> Result<(), DiskError> {
-        let mut file = &self.file;
+        let mut file = self.file();
         let written = file
             .set_len(0)
             .and_then(|()| file.rewind())
             .and_then(|()| writeln!(file, "{}", std::process::id()));
         written.map_err(|source| DiskError::new("lock", self.path.join(LOCK_FILE), source))
     }
-}
 
-impl AsFd for DirLock {
-    fn as_fd(&self) -> BorrowedFd<'_> {
-        self.file.as_fd()
+    /// A descriptor with which another process shares the lock.
+    ///
+    /// # Errors
+    /// No descriptor is left.
+    pub fn share(&self) -> std::io::Result<OwnedFd> {
+        Ok(self.file().try_clone()?.into())
+    }
+
+    /// Leaves the lock to the process that shares it, so that its exit frees the directory. This
+    /// process then only counts as a [predecessor](Self::has_predecessor).
+    ///
+    /// # Errors
+    /// The directory cannot be opened. The lock is still held.
+    pub fn leave(&self) -> std::io::Result<()> {
+        let dir = File::open(&self.path)?;
+        // without the mark, a later process only insists on its configured ports
+        let _ = dir.try_lock_shared();
+        *self.file() = dir;
+        Ok(())
+    }
+
+    /// Releases the lock, also for the processes that share it.
+    pub fn unlock(&self) {
+        // closing the file is the fallback
+        let _ = self.file().unlock();
+    }
+
+    /// Whether a process that has [left](Self::leave) the directory is still running.
+    pub fn has_predecessor(&self) -> bool {
+        File::open(&self.path)
+            .is_ok_and(|dir| matches!(dir.try_lock(), Err(TryLockError::WouldBlock)))
+    }
+
+    fn file(&self) -> MutexGuard<'_, File> {
+        self.file.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -96,7 +128,7 @@ pub fn lock_dir(dir: impl AsRef<Path>) -> Result<DirLock, LockError> {
         }
         Err(TryLockError::Error(error)) => return Err(failed(error).into()),
     }
-    let lock = DirLock { file, path: dir.to_owned() };
+    let lock = DirLock { file: file.into(), path: dir.to_owned() };
     lock.write_pid()?;
     Ok(lock)
 }
@@ -122,7 +154,7 @@ pub fn adopt_lock(dir: impl AsRef<Path>, fd: OwnedFd) -> Result<DirLock, LockErr
     }
     // only the descriptor that holds the lock can lock it again
     match file.try_lock() {
-        Ok(()) => Ok(DirLock { file, path: dir.to_owned() }),
+        Ok(()) => Ok(DirLock { file: file.into(), path: dir.to_owned() }),
         Err(TryLockError::WouldBlock) => {
             Err(LockError::InUse { dir: dir.to_owned(), pid: read_pid(&mut file) })
         }
@@ -178,7 +210,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let other = tempfile::tempdir().unwrap();
         let first = lock_dir(dir.path()).unwrap();
-        let shared = || first.as_fd().try_clone_to_owned().unwrap();
+        let shared = || first.share().unwrap();
         let _other = lock_dir(other.path()).unwrap();
         assert!(
             adopt_lock(other.path(), shared())

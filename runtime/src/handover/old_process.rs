@@ -132,7 +132,7 @@ impl HandoverSet {
     fn descriptors(&self) -> io::Result<Vec<HandoverDescriptor>> {
         let lock =
             DescriptorInfo { kind: DescriptorKind::Lock, name: "lock".to_owned(), addr: None };
-        let mut descriptors = vec![(lock, self.lock.as_fd().try_clone_to_owned()?)];
+        let mut descriptors = vec![(lock, self.lock.share()?)];
         if let HandoverSetState::Open(sockets) = &mut *self.state() {
             for entry in sockets {
                 let fd = match &entry.socket {

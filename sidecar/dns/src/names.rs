@@ -34,7 +34,7 @@ pub struct ResolvedMember {
     pub name: MemberName,
     /// Its virtual address.
     pub vip: Vip,
-    /// If it is the client itself, the addresses that it can bind and recognize. They replace `vip`.
+    /// If it is the client itself, the addresses that it can bind. They replace `vip`.
     pub own_ips: Vec<IpAddr>,
 }
 

@@ -88,6 +88,9 @@ impl SidecarHotRestart {
                     "another process has taken over; draining and exiting"
                 );
                 control.release_state_dir();
+                if let Err(error) = handover_set.lock().leave() {
+                    tracing::warn!(%error, "the state directory stays locked by this process too");
+                }
                 self.ownership.release();
             }
         }

@@ -44,6 +44,11 @@ impl StartupSockets {
         self.predecessor.is_some()
     }
 
+    /// Whether an earlier process is running, also one whose successor has exited.
+    pub(super) fn has_predecessor(&self) -> bool {
+        self.is_successor() || self.lock.as_ref().is_some_and(|lock| lock.has_predecessor())
+    }
+
     /// The lock of the state directory, if there is one.
     pub(super) fn lock(&self) -> Option<Arc<DirLock>> {
         self.lock.clone()

@@ -8,7 +8,6 @@ use causeway_runtime::files::{
     check_owner, create_private_dir, lock_dir, read_limited, reject_symlink, write_private,
 };
 use causeway_runtime::{DirLock, DiskError};
-use rustix::fs::{FlockOperation, flock};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
@@ -42,7 +41,7 @@ pub(crate) struct GatewayDataDir {
 impl Drop for GatewayDataDir {
     /// Closing the file is not enough while a child process that is being started has a copy of it.
     fn drop(&mut self) {
-        let _ = flock(&self.lock, FlockOperation::Unlock);
+        self.lock.unlock();
     }
 }
 
@@ -287,7 +286,7 @@ mod tests {
     fn the_lock_is_released_while_a_copy_of_its_descriptor_is_open() {
         let folder = tempfile::tempdir().unwrap();
         let files = GatewayDataDir::open(folder.path()).unwrap();
-        let _inherited = rustix::io::dup(&files.lock).unwrap();
+        let _inherited = files.lock.share().unwrap();
         drop(files);
         GatewayDataDir::open(folder.path()).unwrap();
     }

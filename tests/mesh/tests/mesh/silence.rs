@@ -196,6 +196,11 @@ fn a_replaced_process_keeps_its_connection_until_a_policy_denies_it() {
         echo(&open).unwrap();
         replaced.elapsed() > Duration::from_secs(4)
     });
+    // it does not keep its successor from restarting
+    pay.process.kill();
+    pay.restart();
+    pay.wait_ready();
+    echo(&open).unwrap();
     deny_all(&mesh);
     println!("{:?}", ended(&open));
     assert_eq!(old.wait_exit(SOON).code(), Some(0));

@@ -22,6 +22,6 @@ pub(super) fn feature(config: &CaptureConfig, redirect: &RedirectConfig) -> NftF
     }
     NftFeature {
         chains: vec![marks, ports],
-        warning: "cannot translate UDP ports: datagrams to virtual addresses will stay on this host",
+        warning: "cannot translate UDP ports: datagrams to virtual addresses stay on this host",
     }
 }
