@@ -5,6 +5,9 @@
 
 use causeway_wire::data::INITIAL_CREDIT;
 
+/// What an upload may take at first: its credit, the packets that hold it, and its buffers.
+const STREAM_BYTES: u64 = 3 * INITIAL_CREDIT;
+
 /// What to do about a peer's stream limit.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum StreamLimitStep {
@@ -24,10 +27,10 @@ pub(super) fn next_step(
     if open <= allowed / 2 || allowed >= most {
         return StreamLimitStep::Keep;
     }
-    let credit = |limit: u32| u64::from(limit.saturating_sub(open)) * INITIAL_CREDIT;
+    let cost = |limit: u32| u64::from(limit.saturating_sub(open)) * STREAM_BYTES;
     let doubled = allowed.saturating_mul(2).min(most);
-    // accepted streams need more than their credit, and other peers need memory too
-    if has_room_for(4 * credit(doubled)) {
+    // other peers need memory too
+    if has_room_for(2 * cost(doubled)) {
         return StreamLimitStep::Raise(doubled);
     }
     // quinn announces only more than an eighth of the limit
@@ -35,11 +38,7 @@ pub(super) fn next_step(
         return StreamLimitStep::Keep;
     }
     let raised = (allowed + allowed / 7 + 2).min(most);
-    if has_room_for(credit(raised)) {
-        StreamLimitStep::Raise(raised)
-    } else {
-        StreamLimitStep::Wait
-    }
+    if has_room_for(cost(raised)) { StreamLimitStep::Raise(raised) } else { StreamLimitStep::Wait }
 }
 
 #[cfg(test)]
@@ -47,12 +46,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_credit_of_unopened_streams_fits_into_free_memory() {
+    fn unopened_streams_fit_into_free_memory() {
         let step =
             |open, free_mib: u64| next_step(open, 1024, 20_000, |bytes| bytes < free_mib << 20);
         assert_eq!(step(513, 1024), StreamLimitStep::Raise(2048));
         assert_eq!(step(513, 10), StreamLimitStep::Keep);
-        assert_eq!(step(1000, 10), StreamLimitStep::Raise(1172));
-        assert_eq!(step(1000, 2), StreamLimitStep::Wait);
+        assert_eq!(step(1000, 20), StreamLimitStep::Raise(1172));
+        assert_eq!(step(1000, 10), StreamLimitStep::Wait);
     }
 }
