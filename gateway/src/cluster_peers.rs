@@ -6,6 +6,7 @@
 
 mod ack_timeout;
 mod dial;
+mod presence_body;
 mod serve;
 
 pub(crate) use dial::run_dialer;

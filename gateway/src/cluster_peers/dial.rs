@@ -197,7 +197,7 @@ async fn write_presence(
         }
         next = tokio::select! {
             message = queue.recv() => match message {
-                Some(message) => causeway_wire::codec::to_vec(&message).ok().map(
+                Some(message) => super::presence_body::encode(&message).ok().map(
                     |body| Presence { body }.into()
                 ),
                 None => return,

@@ -429,7 +429,7 @@ fn handle_presence(
     SiblingIdentity { node, role }: SiblingIdentity,
     presence: &[u8],
 ) -> Result<(), RequestError> {
-    let message = causeway_wire::codec::from_slice::<PresenceMessage>(presence)
+    let message = super::presence_body::decode(presence)
         .map_err(|error| RequestError::new(error.reason(), error.to_string()))?;
     let known = state.replica.catalog().gateway(node).map(|gateway| gateway.role);
     if !may_send_presence(role, known, &message) {

@@ -1,7 +1,7 @@
 //! What a platform reports about its services, instances and nodes: mainly their addresses.
 
 use crate::network_policy::{LabelSet, NetworkRules};
-use crate::{AccessMode, Label, PortKey, ServiceAddressing, ServiceName};
+use crate::{AccessMode, Label, PortKey, ServiceAddressing, ServiceName, Since};
 use ipnet::IpNet;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -51,10 +51,16 @@ pub struct PlatformService {
     /// The clients that each instance is meant for.
     pub hints: BTreeMap<String, TopologyHints>,
     /// Its ports that have names, if it is exported.
+    #[serde(with = "Since::<5>")]
+    #[schemars(with = "Vec<(Label, PortKey)>")]
     pub named_ports: Vec<(Label, PortKey)>,
     /// What its clusterset name resolves to.
+    #[serde(with = "Since::<5>")]
+    #[schemars(with = "ServiceAddressing")]
     pub addressing: ServiceAddressing,
     /// Its instances that have names of their own.
+    #[serde(with = "Since::<5>")]
+    #[schemars(with = "BTreeMap<Label, PlatformMember>")]
     pub members: BTreeMap<Label, PlatformMember>,
 }
 

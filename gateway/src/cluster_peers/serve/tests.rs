@@ -220,7 +220,7 @@ async fn tell_row(fixture: &Fixture, client: &Client, workload: u64, heard: u64)
                 [&4_u32.to_be_bytes()[..], &900_u16.to_be_bytes(), &1_u16.to_be_bytes()].concat();
             writer.get_mut().write_all(&frame).await.unwrap();
         }
-        let body = causeway_wire::codec::to_vec(&message).unwrap();
+        let body = crate::cluster_peers::presence_body::encode(&message).unwrap();
         writer.send(&PeerMessage::from(Presence { body })).await.unwrap();
     }
     fixture.shows(&format!("causeway_frames_skipped_total{{protocol=\"raft\"}} {heard}")).await;

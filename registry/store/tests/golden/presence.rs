@@ -2,6 +2,7 @@
 
 use crate::folder::Sample;
 use crate::values::*;
+use causeway_model::format::in_version;
 use causeway_model::{Health, WorkloadId};
 use causeway_presence::{
     Incarnation, PresenceMessage, RowChange, TableDigest, WorkloadRow, WorkloadService,
@@ -49,8 +50,9 @@ fn name(message: &PresenceMessage) -> &'static str {
 }
 
 pub(crate) fn sample(name: &str, message: PresenceMessage) -> Sample {
-    Sample::bytes(format!("presence.{name}"), codec::to_vec(&message).unwrap(), move |bytes| {
-        match codec::from_slice::<PresenceMessage>(bytes) {
+    let encoded = in_version(4, || codec::to_vec(&message)).unwrap();
+    Sample::bytes(format!("presence.{name}"), encoded, move |bytes| {
+        match in_version(4, || codec::from_slice::<PresenceMessage>(bytes)) {
             Ok(read) if read == message => read.check().map_err(|error| error.to_string()),
             Ok(read) => Err(format!("reads as {read:?}")),
             Err(error) => Err(error.to_string()),
