@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 
 /// How long a query waits for the listings of linked clusters, and then for members' addresses.
-const LISTING_TIMEOUT: Duration = Duration::from_millis(900);
+const LISTING_TIMEOUT: Duration = Duration::from_secs(2);
 
 type ListedMembers<'a> = Vec<(MemberName, &'a MemberView)>;
 
