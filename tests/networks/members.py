@@ -80,7 +80,7 @@ def expect_no_failover(client: Member, server: Member) -> None:
 def test() -> None:
     Path("resolv.conf").write_text("nameserver 127.0.0.1\n")
     run("mount --bind resolv.conf /etc/resolv.conf")
-    sites = Site("a"), Site("b")
+    sites = Site("a", size=3), Site("b")
     for site in sites:
         site.create()
     _line = Line(*sites, mbit=50)
