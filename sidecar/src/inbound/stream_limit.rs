@@ -7,6 +7,8 @@ use causeway_wire::data::INITIAL_CREDIT;
 
 /// What an upload may take at first: its credit, the packets that hold it, and its buffers.
 const STREAM_BYTES: u64 = 3 * INITIAL_CREDIT;
+/// The most that a small step needs. Thousands of streams that leave this free are mostly idle.
+const MAX_STEP_BYTES: u64 = 24 << 20;
 
 /// What to do about a peer's stream limit.
 #[derive(Debug, PartialEq, Eq)]
@@ -38,7 +40,11 @@ pub(super) fn next_step(
         return StreamLimitStep::Keep;
     }
     let raised = (allowed + allowed / 7 + 2).min(most);
-    if has_room_for(cost(raised)) { StreamLimitStep::Raise(raised) } else { StreamLimitStep::Wait }
+    if has_room_for(cost(raised).min(MAX_STEP_BYTES)) {
+        StreamLimitStep::Raise(raised)
+    } else {
+        StreamLimitStep::Wait
+    }
 }
 
 #[cfg(test)]
@@ -53,5 +59,9 @@ mod tests {
         assert_eq!(step(513, 10), StreamLimitStep::Keep);
         assert_eq!(step(1000, 20), StreamLimitStep::Raise(1172));
         assert_eq!(step(1000, 10), StreamLimitStep::Wait);
+        assert_eq!(
+            next_step(7000, 7000, 8000, |bytes| bytes < 30 << 20),
+            StreamLimitStep::Raise(8000)
+        );
     }
 }
