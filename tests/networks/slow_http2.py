@@ -93,6 +93,7 @@ def start_upload(host: str) -> None:
             windows[:] = [window - size for window in windows]
 
     def upload() -> None:
+        initial = DEFAULT_WINDOW
         with suppress(ConnectionError):
             fill_windows()
             for kind, _, stream, payload in frames(connection):
@@ -100,7 +101,8 @@ def start_upload(host: str) -> None:
                     windows[stream] += int.from_bytes(payload, "big")
                 elif kind == SETTINGS:
                     settings = dict(struct.iter_unpack("!HI", payload))
-                    windows[1] += settings.get(INITIAL_WINDOW_SIZE, DEFAULT_WINDOW) - DEFAULT_WINDOW
+                    windows[1] += settings.get(INITIAL_WINDOW_SIZE, initial) - initial
+                    initial = settings.get(INITIAL_WINDOW_SIZE, initial)
                 fill_windows()
 
     Thread(target=upload, daemon=True).start()
