@@ -22,6 +22,8 @@ from traffic import BLOCK, ENDLESS, MESH_PORT, SERVER_PORT, Stream, call, connec
 
 MEMORY_LIMIT = 128 << 20
 SLOW_READERS = 1000
+# in the kernel
+SOCKET_BYTES = 4096
 
 
 def linked(mbit: int, rtt_ms: int) -> tuple[Cluster, Cluster, Line]:
@@ -125,7 +127,7 @@ def full_memory() -> None:
             held.append(connect(a.client, 15))
             held[-1].sendall(b"1\n")
             held[-1].recv(1)
-        size = (limit_mib * 7 // 8 - private_mib(b) - 3) << 20
+        size = ((limit_mib * 9 // 10 - private_mib(b) - 3) << 20) - len(held) * SOCKET_BYTES
         code = f"data = b'x' * {size}; print(flush=True); open(0).read()"
         argv = [*b.launcher, sys.executable, "-Sc", code]
         with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as other:

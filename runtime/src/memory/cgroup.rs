@@ -20,12 +20,20 @@ pub fn limit() -> Option<u64> {
     LIMIT.as_ref().map(|(bytes, _)| *bytes)
 }
 
-/// The private memory of all processes that share the limit.
+/// The private memory of all processes that share the limit, and their objects in the kernel. Each
+/// socket takes about 4 KiB there.
 pub(super) fn private_bytes() -> Option<u64> {
-    let (_, file) = LIMIT.as_ref()?;
-    let statistics = read_to_string(file.with_file_name("memory.stat")).ok()?;
-    let mut fields = statistics.lines().filter_map(|line| line.split_once(' '));
-    fields.find(|(name, _)| ["anon", "total_rss"].contains(name))?.1.parse().ok()
+    private_bytes_in(LIMIT.as_ref()?.1.parent()?)
+}
+
+fn private_bytes_in(group: &Path) -> Option<u64> {
+    let statistics = read_to_string(group.join("memory.stat")).ok()?;
+    // only version 1 has this file
+    let kernel = read_to_string(group.join("memory.kmem.usage_in_bytes")).unwrap_or_default();
+    let fields = statistics.lines().filter_map(|line| line.split_once(' '));
+    let counted = fields.filter(|(name, _)| ["anon", "slab", "total_rss"].contains(name));
+    let values = counted.map(|(_, value)| value).chain(kernel.lines());
+    values.map(|value| value.parse::<u64>().ok()).sum()
 }
 
 /// A container may see its own group at the `mount` point, so missing directories are skipped.
@@ -83,5 +91,16 @@ mod tests {
                 "{groups}"
             );
         }
+    }
+
+    #[test]
+    fn kernel_objects_count_in_both_versions() {
+        let group = tempfile::tempdir().unwrap();
+        let write = |name, text| std::fs::write(group.path().join(name), text).unwrap();
+        write("memory.stat", "anon 100\nfile 4000\nslab 20\n");
+        assert_eq!(private_bytes_in(group.path()), Some(120));
+        write("memory.stat", "rss 100\ntotal_rss 100\n");
+        write("memory.kmem.usage_in_bytes", "30\n");
+        assert_eq!(private_bytes_in(group.path()), Some(130));
     }
 }
