@@ -6,7 +6,7 @@ mod pressure;
 
 pub use allocator::{fix_thresholds, trim};
 pub use cgroup::limit;
-pub use pressure::{has_room_for, is_critical, is_full, is_short, wait_for_room, warn_waiting};
+pub use pressure::{is_critical, is_full, is_short, try_reserve, wait_for_room, warn_waiting};
 
 use crate::clock::next_tick;
 use std::convert::Infallible;

@@ -62,7 +62,7 @@ use authorization::{CallPolicies, authorize_opaque, wait_revoked};
 use call::{InboundCall, port_of};
 use causeway_model::{Defaults, Protocol, ReasonCode, ServiceName};
 use causeway_policy::InboundPolicy;
-use causeway_runtime::memory::has_room_for;
+use causeway_runtime::memory::try_reserve;
 use causeway_runtime::workers::spawn_in_place;
 use causeway_runtime::{Drain, InSpan, Tasks, Workers};
 use causeway_transport::{
@@ -182,7 +182,7 @@ impl InboundProxy {
                 tokio::task::yield_now().await;
             }
             let step =
-                next_step(peer.streams(), allowed, self.limits.max_streams_per_peer, has_room_for);
+                next_step(peer.streams(), allowed, self.limits.max_streams_per_peer, try_reserve);
             if let StreamLimitStep::Raise(raised) = step {
                 allowed = raised;
                 peer.connection.set_max_concurrent_bi_streams(VarInt::from_u32(allowed));

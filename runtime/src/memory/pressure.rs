@@ -2,6 +2,7 @@
 
 use super::{cgroup, private_bytes};
 use std::cell::Cell;
+use std::sync::PoisonError;
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 use tokio::time::sleep;
@@ -15,6 +16,8 @@ const RESPONSIBLE_PERCENT: u64 = 15;
 /// How long a reading is valid, and the time for one waiter to allocate before the next continues.
 const ADMISSION_INTERVAL: Duration = Duration::from_millis(5);
 const FULL_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// After this time, the reading includes what a reservation has really needed.
+const RESERVATION_PERIOD: Duration = Duration::from_secs(5);
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 thread_local! {
@@ -31,10 +34,32 @@ pub fn is_critical() -> bool {
     cgroup::limit().is_some_and(|limit| used_percent(limit) >= CRITICAL_PERCENT)
 }
 
-/// Whether `bytes` more would still leave room for new work.
-pub fn has_room_for(bytes: u64) -> bool {
-    cgroup::limit()
-        .is_none_or(|limit| used_percent(limit) + bytes * 100 / limit.max(1) < FULL_PERCENT)
+/// Reserves `bytes` for work that will allocate them within seconds, if `spare` more are free too.
+pub fn try_reserve(bytes: u64, spare: u64) -> bool {
+    static FORECAST: std::sync::Mutex<UsageForecast> = std::sync::Mutex::new(UsageForecast(None));
+    let Some(limit) = cgroup::limit() else { return true };
+    let used = limit / 100 * used_percent(limit);
+    let most = (limit / 100 * FULL_PERCENT).saturating_sub(spare);
+    FORECAST.lock().unwrap_or_else(PoisonError::into_inner).try_add(
+        Instant::now(),
+        used,
+        bytes,
+        most,
+    )
+}
+
+/// The time of the last reservation, and the bytes in use once all reservations are allocated.
+struct UsageForecast(Option<(Instant, u64)>);
+
+impl UsageForecast {
+    fn try_add(&mut self, now: Instant, used: u64, bytes: u64, most: u64) -> bool {
+        self.0.take_if(|(time, _)| now >= *time + RESERVATION_PERIOD);
+        let total = self.0.map_or(used, |(_, expected)| expected.max(used)) + bytes;
+        if total <= most {
+            self.0 = Some((now, total));
+        }
+        total <= most
+    }
 }
 
 /// Whether new work has to [wait](wait_for_room).
@@ -90,4 +115,19 @@ fn used_percent(limit: u64) -> u64 {
     }
     LAST_READING.set(Some((Instant::now(), percent)));
     percent
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reservations_count_once_until_the_reading_includes_them() {
+        let now = Instant::now();
+        let mut forecast = UsageForecast(None);
+        assert!(forecast.try_add(now, 10, 50, 100));
+        assert!(!forecast.try_add(now, 10, 50, 100));
+        assert!(forecast.try_add(now, 55, 40, 100));
+        assert!(forecast.try_add(now + RESERVATION_PERIOD, 10, 50, 100));
+    }
 }
