@@ -155,7 +155,11 @@ fn translated_udp(loopback: SocketAddr, sockets: &mut StartupSockets) -> Option<
         SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, loopback.port()).into(),
     };
     let warn = |error: &io::Error| {
-        tracing::warn!(%error, "UDP to virtual addresses needs Linux 6.4 and a free port {addr}");
+        tracing::warn!(
+            %error,
+            "cannot capture UDP on {addr}, so datagrams to virtual IPs are not delivered: check \
+             that the port is free, and that the node runs Linux 6.4 or later"
+        );
     };
     sockets
         .udp(format!("captured {addr}/udp"), addr, || bind_translated(addr))

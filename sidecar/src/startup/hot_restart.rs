@@ -89,7 +89,11 @@ impl SidecarHotRestart {
                 );
                 control.release_state_dir();
                 if let Err(error) = handover_set.lock().leave() {
-                    tracing::warn!(%error, "the state directory stays locked by this process too");
+                    tracing::warn!(
+                        %error,
+                        "cannot release the state directory after the handover: if the new \
+                         process exits, stop this one before you start another"
+                    );
                 }
                 self.ownership.release();
             }

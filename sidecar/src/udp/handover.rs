@@ -146,5 +146,9 @@ impl ForwardedDatagrams {
 }
 
 fn warn_restarted(error: &io::Error) {
-    tracing::warn!(%error, "cannot keep all UDP flows in the handover; some continue as new flows");
+    tracing::warn!(
+        %error,
+        "cannot keep all UDP flows across the restart: servers will see a new source port for \
+         some, which ends sessions such as DTLS; check the file descriptor limit"
+    );
 }

@@ -32,9 +32,10 @@ fn delay(mut from: ReadHalf<DuplexStream>, mut to: WriteHalf<DuplexStream>) {
 async fn connect() -> SendRequest<Bytes> {
     let (client, near) = duplex(1 << 16);
     let (far, server) = duplex(1 << 16);
-    let (near, far) = (split(near), split(far));
-    delay(near.0, far.1);
-    delay(far.0, near.1);
+    let (from_client, to_client) = split(near);
+    let (from_server, to_server) = split(far);
+    delay(from_client, to_server);
+    delay(from_server, to_client);
     let limits = Http2Limits::outside(Duration::from_secs(30));
     tokio::spawn(serve_http2(server, limits, std::future::pending(), |request, _| async {
         if request.method() == "PUT" {
