@@ -39,7 +39,7 @@ pub(crate) use application::AppConnector;
 pub(crate) use end_user::EndUserVerifier;
 pub(crate) use identity_limit::IdentityCounts;
 pub(crate) use load::ApplicationLoad;
-pub(crate) use member_callers::MemberCallers;
+pub(crate) use member_callers::CallerVipResolver;
 pub(crate) use plaintext::PlaintextProxy;
 pub(crate) use platform_callers::PlatformCallers;
 pub(crate) use silence_hold::SilenceHold;
@@ -103,7 +103,7 @@ pub(crate) struct InboundProxy {
     pub(crate) clients: ClientRateLimits,
     /// The platform's network policies, if the registry resolves addresses.
     pub(crate) callers: Option<PlatformCallers>,
-    pub(crate) members: MemberCallers,
+    pub(crate) members: CallerVipResolver,
     pub(crate) app: AppConnector,
     pub(crate) load: ApplicationLoad,
     pub(crate) config: InboundConfig,

@@ -18,7 +18,7 @@ mod source;
 mod table;
 mod uplink;
 
-pub(crate) use handover::{FlowHandover, ForwardedDatagrams};
+pub(crate) use handover::{FlowHandover, RetainedFlowReceiver};
 pub(crate) use limits::FlowLimits;
 pub(crate) use outbox::{FlowOutbox, OutboxBudget, SentPayloads};
 pub(crate) use sink::{FlowSink, FlowSocket};

@@ -32,5 +32,5 @@ pub use config::{DnsConfig, DnsLimits, DnsUpstreams};
 pub use error::DnsError;
 pub use hickory_proto::rr::Name;
 pub use metrics::DnsMetrics;
-pub use names::{MeshNameError, MeshNames, NameDetails, ResolvedMember, ResolvedVip};
+pub use names::{ClustersetAnswer, MeshNameError, MeshNames, ResolvedMember, ResolvedVip};
 pub use server::{DnsServer, DnsSockets};

@@ -15,12 +15,12 @@ pub struct ResolvedVip {
     /// Whether the service is in this cluster. Kubernetes names refer only to local services.
     pub is_local: bool,
     /// What else the clusterset zone says about it.
-    pub details: NameDetails,
+    pub details: ClustersetAnswer,
 }
 
 /// The ports and members of a name in the clusterset zone.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct NameDetails {
+pub struct ClustersetAnswer {
     /// The ports that have names.
     pub named_ports: Vec<(Label, PortKey)>,
     /// If there are any, their addresses replace that of the name.

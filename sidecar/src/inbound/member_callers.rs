@@ -12,12 +12,12 @@ const LOOKUP_PAUSE: Duration = Duration::from_secs(60);
 
 /// Checks what callers claim against the listings of their clusters.
 #[derive(Default)]
-pub(crate) struct MemberCallers {
+pub(crate) struct CallerVipResolver {
     pub(crate) names: MeshNameResolver,
     pub(crate) range: VipRange,
 }
 
-impl MemberCallers {
+impl CallerVipResolver {
     /// Sets the member addresses of `peer`, if `service` lists it.
     pub(super) async fn prepare(&self, peer: &PeerConnection, service: &ServiceName) {
         let deadline = {

@@ -2,7 +2,7 @@
 
 use super::member_view::name_in;
 use super::{ActiveName, NameTable};
-use causeway_dns::{MeshNameError, NameDetails, ResolvedMember};
+use causeway_dns::{ClustersetAnswer, MeshNameError, ResolvedMember};
 use causeway_model::{
     ClusterId, MemberName, ServiceAddressing, ServiceName, SpiffeId, Vip, VipName, WorkloadId,
 };
@@ -19,7 +19,7 @@ const LISTING_TIMEOUT: Duration = Duration::from_secs(2);
 type ListedMembers<'a> = Vec<(MemberName, &'a MemberView)>;
 
 /// The details of `name`, if they need no lookup.
-pub(super) fn cached_details(names: &NameTable, name: &ActiveName) -> Option<NameDetails> {
+pub(super) fn cached_details(names: &NameTable, name: &ActiveName) -> Option<ClustersetAnswer> {
     let view = name.view.borrow().clone()?;
     if is_pending(&view) && Instant::now() < name.created + LISTING_TIMEOUT {
         return None;
@@ -33,7 +33,7 @@ pub(super) fn cached_details(names: &NameTable, name: &ActiveName) -> Option<Nam
 pub(super) async fn details(
     names: &NameTable,
     name: &ActiveName,
-) -> Result<NameDetails, MeshNameError> {
+) -> Result<ClustersetAnswer, MeshNameError> {
     let mut watch = name.view.clone();
     let listed = watch.wait_for(|view| !view.as_deref().is_some_and(is_pending));
     // a cluster that does not respond must not hide the others
@@ -78,7 +78,11 @@ fn members_behind<'a>(
     if found.is_empty() { Err(MeshNameError::Unknown) } else { Ok(found) }
 }
 
-fn known_details(names: &NameTable, view: &ServiceView, listed: ListedMembers<'_>) -> NameDetails {
+fn known_details(
+    names: &NameTable,
+    view: &ServiceView,
+    listed: ListedMembers<'_>,
+) -> ClustersetAnswer {
     let resolve = |(name, member): (MemberName, &MemberView)| {
         let known = names.table().by_name(&VipName::member(view.name.clone(), &name))?;
         let own_ips = match &member.endpoint {
@@ -94,7 +98,7 @@ fn known_details(names: &NameTable, view: &ServiceView, listed: ListedMembers<'_
             own_ips,
         })
     };
-    NameDetails {
+    ClustersetAnswer {
         named_ports: view
             .offers
             .iter()

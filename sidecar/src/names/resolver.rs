@@ -4,7 +4,7 @@ use super::NameTable;
 use super::addresses::KnownAddresses;
 use super::members::{self, MemberClaim};
 use crate::egress::ResolvedHosts;
-use causeway_dns::{MeshNameError, MeshNames, NameDetails, ResolvedVip};
+use causeway_dns::{ClustersetAnswer, MeshNameError, MeshNames, ResolvedVip};
 use causeway_model::{MemberName, Vip, VipName};
 use std::net::IpAddr;
 use std::pin::Pin;
@@ -77,7 +77,7 @@ impl MeshNames for MeshNameResolver {
         let details = if has_details(name) {
             members::cached_details(names, &known)?
         } else {
-            NameDetails::default()
+            ClustersetAnswer::default()
         };
         Some(ResolvedVip { vip: known.vip, ports, is_local: known.is_local(), details })
     }
@@ -134,7 +134,7 @@ impl MeshNames for MeshNameResolver {
             let details = if has_details(&name) {
                 members::details(names, &found).await?
             } else {
-                NameDetails::default()
+                ClustersetAnswer::default()
             };
             Ok(ResolvedVip { vip: found.vip, ports, is_local: found.is_local(), details })
         })

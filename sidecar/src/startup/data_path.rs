@@ -8,8 +8,8 @@ use super::quiescence::InboundQuiescence;
 use crate::config::{ListenSpec, ServeSpec, SidecarConfig};
 use crate::health::{self, HealthMetrics, RefusingPorts};
 use crate::inbound::{
-    AppConnector, ApplicationLoad, EndUserVerifier, IdentityCounts, InboundProxy, MemberCallers,
-    PlaintextProxy, SilenceHold,
+    AppConnector, ApplicationLoad, CallerVipResolver, EndUserVerifier, IdentityCounts,
+    InboundProxy, PlaintextProxy, SilenceHold,
 };
 use crate::names::ServiceDirectory;
 use crate::outbound::{
@@ -247,7 +247,7 @@ impl DataPathBuilder<'_> {
             end_users: EndUserVerifier::new(publishers),
             clients: ClientRateLimits::new(self.control.routes()),
             app,
-            members: MemberCallers {
+            members: CallerVipResolver {
                 names: capture.resolver.clone(),
                 range: self.config.capture.vip_range,
             },

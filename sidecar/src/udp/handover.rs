@@ -34,7 +34,7 @@ pub(crate) struct FlowHandover {
 
 /// The datagrams that a later process forwards for one flow.
 #[derive(Debug)]
-pub(crate) struct ForwardedDatagrams {
+pub(crate) struct RetainedFlowReceiver {
     /// tokio has no type for packets, so this one only reports readiness.
     socket: UnixStream,
     _descriptor: OwnedSemaphorePermit,
@@ -98,7 +98,7 @@ impl FlowHandover {
         &self,
         flow: FlowAddresses,
         descriptors: &DescriptorBudget,
-    ) -> Option<ForwardedDatagrams> {
+    ) -> Option<RetainedFlowReceiver> {
         self.open_pair(flow, descriptors).inspect_err(warn_restarted).ok()
     }
 
@@ -106,12 +106,12 @@ impl FlowHandover {
         &self,
         flow: FlowAddresses,
         descriptors: &DescriptorBudget,
-    ) -> io::Result<ForwardedDatagrams> {
+    ) -> io::Result<RetainedFlowReceiver> {
         let descriptor = || descriptors.try_acquire().map_err(io::Error::other);
         let (sender, receiver) = Socket::pair(Domain::UNIX, Type::SEQPACKET.nonblocking(), None)?;
         enlarge_buffers(&sender);
         let socket = UnixStream::from_std(receiver.into())?;
-        let datagrams = ForwardedDatagrams { socket, _descriptor: descriptor()? };
+        let datagrams = RetainedFlowReceiver { socket, _descriptor: descriptor()? };
         self.senders.lock().insert(flow, (sender, descriptor()?));
         Ok(datagrams)
     }
@@ -128,7 +128,7 @@ impl FlowHandover {
     }
 }
 
-impl ForwardedDatagrams {
+impl RetainedFlowReceiver {
     /// Calls `on_datagram` for each, until the sender closes.
     pub(crate) async fn for_each(&self, on_datagram: impl Fn(&mut [u8])) {
         let receive = || {

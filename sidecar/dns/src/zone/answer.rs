@@ -4,7 +4,7 @@ use super::{ServedZone, ServedZoneKind, SrvPorts, ZoneNode, forward_name, member
 use crate::config::{DnsConfig, zone};
 use crate::question::{DnsQuestion, wire_len};
 use crate::reply::{DnsReplyBuilder, ExtendedDnsError, QUESTION_NAME};
-use crate::{MeshNameError, NameDetails, ResolvedMember, ResolvedVip};
+use crate::{ClustersetAnswer, MeshNameError, ResolvedMember, ResolvedVip};
 use causeway_model::{MemberName, Vip, VipName, VipRange};
 use hickory_proto::ProtoError;
 use hickory_proto::op::ResponseCode;
@@ -117,7 +117,7 @@ impl ZoneAnswerWriter {
             }
             ZoneLookup::Service(Err(MeshNameError::Unknown), _) => AnswerRecords::NxDomain,
             ZoneLookup::Service(Ok(resolved), ports) => {
-                let none = NameDetails::default();
+                let none = ClustersetAnswer::default();
                 let details =
                     if zone.kind == ServedZoneKind::ClusterSet { &resolved.details } else { &none };
                 self.service(question, resolved, details, ports.as_ref())
@@ -175,7 +175,7 @@ impl ZoneAnswerWriter {
         &self,
         question: &DnsQuestion,
         resolved: &ResolvedVip,
-        details: &NameDetails,
+        details: &ClustersetAnswer,
         ports: Option<&SrvPorts>,
     ) -> AnswerRecords {
         let kind = question.kind;

@@ -2,7 +2,7 @@
 
 use super::connection::Http2StreamPermit;
 use super::limits::MIN_STREAM_WINDOW;
-use super::window_tuner::IncomingBodies;
+use super::window_tuner::RecvWindowUsage;
 use crate::app_error::AppError;
 use crate::headers::content_length;
 use bytes::Bytes;
@@ -35,7 +35,7 @@ pub(super) struct Http2Body {
     /// Bytes that were read, and for which the sender has no new credit yet.
     unreleased: usize,
     read: u64,
-    bodies: Arc<IncomingBodies>,
+    bodies: Arc<RecvWindowUsage>,
     /// Counts the stream against the connection's limit.
     _permit: Option<Arc<Http2StreamPermit>>,
 }
@@ -45,7 +45,7 @@ impl Http2Body {
     pub(super) fn new(
         stream: RecvStream,
         headers: &HeaderMap,
-        bodies: &Arc<IncomingBodies>,
+        bodies: &Arc<RecvWindowUsage>,
         permit: Option<Arc<Http2StreamPermit>>,
     ) -> Self {
         let length = content_length(headers);

@@ -1,7 +1,7 @@
 //! HTTP/2 connections to an application, with tracking of their stream limits.
 
 use super::limits::APPLICATION_WINDOW;
-use super::window_tuner::{IncomingBodies, WindowTuner};
+use super::window_tuner::{RecvWindowUsage, WindowTuner};
 use super::{CONNECTION_WINDOW, MAX_HEADER_LIST_SIZE};
 use bytes::Bytes;
 use h2::client::{Builder, SendRequest};
@@ -45,7 +45,7 @@ struct Http2Shared {
     /// The number of requests in flight.
     open: AtomicUsize,
     last_used: Mutex<Instant>,
-    bodies: Arc<IncomingBodies>,
+    bodies: Arc<RecvWindowUsage>,
 }
 
 /// A connection to an application. Clones share it.
@@ -200,7 +200,7 @@ impl Http2StreamPermit {
         self.upload.lock().take()
     }
 
-    pub(super) fn bodies(&self) -> &Arc<IncomingBodies> {
+    pub(super) fn bodies(&self) -> &Arc<RecvWindowUsage> {
         &self.connection.shared.bodies
     }
 

@@ -2,7 +2,7 @@
 
 use super::body::Http2Body;
 use super::limits::APPLICATION_WINDOW;
-use super::window_tuner::{IncomingBodies, WindowTuner};
+use super::window_tuner::{RecvWindowUsage, WindowTuner};
 use super::writer::{Http2WriteError, Http2Writer};
 use super::{CONNECTION_WINDOW, Http2Limits, MAX_HEADER_LIST_SIZE};
 use crate::AppBody;
@@ -71,7 +71,7 @@ where
     let mut connection = connection?;
     let mut requests = 0;
     let cancelled = Arc::new(AtomicU64::new(0));
-    let bodies = Arc::<IncomingBodies>::default();
+    let bodies = Arc::<RecvWindowUsage>::default();
     let mut tuner = WindowTuner::new(Arc::clone(&bodies), connection.ping_pong(), stream_window);
     loop {
         let accept = poll_fn(|cx| {

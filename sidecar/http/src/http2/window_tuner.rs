@@ -33,7 +33,7 @@ static BUDGET: LazyLock<Mutex<u32>> = LazyLock::new(|| {
 
 /// The bodies that one connection receives. Returning their credit wakes its tuner.
 #[derive(Debug, Default)]
-pub(super) struct IncomingBodies {
+pub(super) struct RecvWindowUsage {
     pub(super) open: AtomicU32,
     pub(super) read_bytes: AtomicU64,
     /// Those that have used a good part of the smallest window.
@@ -48,7 +48,7 @@ pub(super) struct TunedWindows {
 
 /// Sizes the receive windows of one connection.
 pub(super) struct WindowTuner {
-    bodies: Arc<IncomingBodies>,
+    bodies: Arc<RecvWindowUsage>,
     pings: Option<PingPong>,
     pings_left: u8,
     ping_sent_at: Option<Instant>,
@@ -63,7 +63,7 @@ pub(super) struct WindowTuner {
 }
 
 impl WindowTuner {
-    pub(super) fn new(bodies: Arc<IncomingBodies>, pings: Option<PingPong>, window: u32) -> Self {
+    pub(super) fn new(bodies: Arc<RecvWindowUsage>, pings: Option<PingPong>, window: u32) -> Self {
         Self {
             bodies,
             pings,

@@ -13,8 +13,8 @@ use crate::peer::StreamLease;
 use crate::quic_stream::{RelayEnd, RelayStream, StreamHalves};
 use crate::relay::{CapsuleWriter, FlowContext, FlowEnd, record_flow_end, relay_capsules};
 use crate::udp::{
-    FlowKey, FlowOutbox, FlowSink, FlowSlot, FlowSocket, FlowUplink, ForwardedDatagrams,
-    OutboxBudget, SentPayloads, queue_payload,
+    FlowKey, FlowOutbox, FlowSink, FlowSlot, FlowSocket, FlowUplink, OutboxBudget,
+    RetainedFlowReceiver, SentPayloads, queue_payload,
 };
 use bytes::BytesMut;
 use causeway_balance::EndpointFault;
@@ -50,7 +50,7 @@ pub(super) struct OutboundFlow {
     pub(super) sink: Arc<FlowSink>,
     pub(super) outbox: FlowOutbox,
     /// Set when another process has taken over the listener.
-    pub(super) forwarded: SetOnce<ForwardedDatagrams>,
+    pub(super) forwarded: SetOnce<RetainedFlowReceiver>,
     link: OnceLock<FlowUplink>,
     state: AtomicU8,
 }
