@@ -6,20 +6,24 @@ mod pressure;
 
 pub use allocator::{fix_thresholds, trim};
 pub use cgroup::limit;
-pub use pressure::{is_critical, is_full, is_short, try_reserve, wait_for_room, warn_waiting};
+pub use pressure::{
+    is_at_hard_limit, is_critical, is_exhausted, is_full, is_short, try_reserve, wait_for_room,
+    warn_waiting,
+};
 
 use crate::clock::next_tick;
 use std::convert::Infallible;
 use std::time::Duration;
 
 const TRIM_INTERVAL: Duration = Duration::from_secs(4);
+const CRITICAL_TRIM_INTERVAL: Duration = Duration::from_secs(1);
 /// A process with less private memory has too little to return, in bytes.
 const TRIM_ABOVE: usize = 16 << 20;
 
 /// Returns freed memory to the system every few seconds.
 pub async fn trim_periodically() -> Infallible {
     loop {
-        next_tick(TRIM_INTERVAL).await;
+        next_tick(if is_critical() { CRITICAL_TRIM_INTERVAL } else { TRIM_INTERVAL }).await;
         if private_bytes() > Some(TRIM_ABOVE) {
             trim();
         }

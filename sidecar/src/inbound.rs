@@ -62,7 +62,7 @@ use authorization::{CallPolicies, authorize_opaque, wait_revoked};
 use call::{InboundCall, port_of};
 use causeway_model::{Defaults, Protocol, ReasonCode, ServiceName};
 use causeway_policy::InboundPolicy;
-use causeway_runtime::memory::try_reserve;
+use causeway_runtime::memory::{is_exhausted, try_reserve};
 use causeway_runtime::workers::spawn_in_place;
 use causeway_runtime::{Drain, InSpan, Tasks, Workers};
 use causeway_transport::{
@@ -73,7 +73,9 @@ use causeway_wire::data::{
 };
 use causeway_wire::{CloseCode, Message};
 use dry_run::record_dry_run_on_data;
-use refusal::{StreamRefusal, record_unsent_reply, refuse_stream, refuse_without_header};
+use refusal::{
+    StreamRefusal, defer_stream, record_unsent_reply, refuse_stream, refuse_without_header,
+};
 use silence_hold::CallPath;
 use std::pin::pin;
 use std::sync::Arc;
@@ -242,6 +244,9 @@ pub(crate) async fn serve_stream(
     access.is_served = inbound.policy.borrow().serves(&header.service);
     access.protocol = header.protocol;
     access.trace.read_stream_header(header);
+    if is_exhausted() && peer.sidecar().is_some() {
+        return Box::pin(defer_stream(RelayStream::new((send, recv)), peer, &mut access)).await;
+    }
     let _call = (header.protocol != Protocol::Udp).then(|| inbound.drain.call_guard());
     let span = access.log_span();
     prepare_call(inbound, peer, header, &access).in_span(span).await;

@@ -103,7 +103,7 @@ def slow_uploads() -> None:
     ):
         wait_for("the first call", partial(slow_http2.get, a.client))
         for _ in range(SLOW_READERS):
-            slow_http2.start_upload(a.client)
+            slow_http2.start_uploads(a.client)
         peaks = [0, 0]
         deadline = time.monotonic() + 120
         while (done := sum(size > 400_000 for size in list(received.values()))) < SLOW_READERS:
@@ -112,6 +112,24 @@ def slow_uploads() -> None:
             peaks = list(map(max, peaks, map(private_mib, (a, b))))
             time.sleep(0.5)
         print(f"{SLOW_READERS} uploads: client and server had up to {peaks} MiB")
+
+
+def excess_uploads() -> None:
+    """More uploads arrive than fit into the server's memory. The rest must wait."""
+    a, b, _line = linked(1000, 4)
+    received = slow_http2.serve(b.client)
+    with limited_sidecar(b, partial(b.start_server, "http"), 48 << 20):
+        a.start_client(APPLICATION, "b")
+        wait_for("the first call", partial(slow_http2.get, a.client))
+        for _ in range(200):
+            slow_http2.start_uploads(a.client, 12)
+        deadline = time.monotonic() + 120
+        while (done := sum(size > 800_000 for size in list(received.values()))) < 500:
+            expect(b.processes[APPLICATION].poll() is None, "the server's sidecar was killed")
+            expect(not slow_http2.ENDED_UPLOADS, "an upload has failed")
+            expect(time.monotonic() < deadline, f"only {done} uploads have progressed")
+            time.sleep(0.5)
+        print(f"{len(received)} of 2400 uploads run in {private_mib(b)} MiB, and the rest wait")
 
 
 def full_memory() -> None:
@@ -229,6 +247,7 @@ SCENARIOS: dict[str, Callable[[], None]] = {
     "slow-readers": slow_readers,
     "background": background,
     "slow-uploads": slow_uploads,
+    "excess-uploads": excess_uploads,
     "full-memory": full_memory,
     "full-link": partial(full_link, 10, 250_000),
     "full-link-short": partial(full_link, 4, 5000),

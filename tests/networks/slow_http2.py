@@ -11,12 +11,14 @@ from system import expect, new_socket
 from traffic import SERVER_PORT, connect
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
-DATA, HEADERS, SETTINGS, PING, WINDOW_UPDATE = 0, 1, 4, 6, 8
+DATA, HEADERS, RST_STREAM, SETTINGS, PING, WINDOW_UPDATE = 0, 1, 3, 4, 6, 8
 ACK, END_STREAM, END_HEADERS = 1, 1, 4
 INITIAL_WINDOW_SIZE = 4
 DEFAULT_WINDOW, MAX_FRAME = 65535, 16384
 # in HPACK: two methods, http://app/, and status 200
 GET, POST, TARGET, OK = b"\x82", b"\x83", b"\x86\x84\x01\x03app", b"\x88"
+# the responses and resets that uploads have received
+ENDED_UPLOADS: list[bytes] = []
 
 
 def frame(kind: int, flags: int, stream: int, payload: bytes = b"") -> bytes:
@@ -83,14 +85,20 @@ def get(host: str) -> None:
         expect(next(heads, b"").startswith(OK), "a call beside the uploads failed")
 
 
-def start_upload(host: str) -> None:
+def start_uploads(host: str, count: int = 1) -> None:
+    """They share one connection."""
     connection = request(host, POST, 0, 120)
-    windows = [DEFAULT_WINDOW, DEFAULT_WINDOW]
+    streams = range(1, 2 * count, 2)
+    for stream in streams[1:]:
+        connection.sendall(frame(HEADERS, END_HEADERS, stream, POST + TARGET))
+    windows = dict.fromkeys([0, *streams], DEFAULT_WINDOW)
 
     def fill_windows() -> None:
-        while (size := min(*windows, MAX_FRAME)) > 0:
-            connection.sendall(frame(DATA, 0, 1, bytes(size)))
-            windows[:] = [window - size for window in windows]
+        for stream in streams:
+            while (size := min(windows[0], windows[stream], MAX_FRAME)) > 0:
+                connection.sendall(frame(DATA, 0, stream, bytes(size)))
+                windows[0] -= size
+                windows[stream] -= size
 
     def upload() -> None:
         initial = DEFAULT_WINDOW
@@ -101,8 +109,11 @@ def start_upload(host: str) -> None:
                     windows[stream] += int.from_bytes(payload, "big")
                 elif kind == SETTINGS:
                     settings = dict(struct.iter_unpack("!HI", payload))
-                    windows[1] += settings.get(INITIAL_WINDOW_SIZE, initial) - initial
-                    initial = settings.get(INITIAL_WINDOW_SIZE, initial)
+                    change = settings.get(INITIAL_WINDOW_SIZE, initial) - initial
+                    windows.update({each: windows[each] + change for each in streams})
+                    initial += change
+                elif kind in (HEADERS, RST_STREAM):
+                    ENDED_UPLOADS.append(payload)
                 fill_windows()
 
     Thread(target=upload, daemon=True).start()

@@ -313,7 +313,8 @@ pub struct TcpKeepaliveReply {
 }
 
 /// New streams wait until the sender has memory for them. Repeated on the control stream while
-/// they do, from protocol version [`STREAM_CREDIT`].
+/// they do, from protocol version [`STREAM_CREDIT`]. As the reply to a stream header, it means
+/// that the stream was discarded, and may be opened again later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BacklogNotice;
 
@@ -327,6 +328,8 @@ pub struct StreamCredit {
     pub limit: u64,
     /// The size of the stripes that this reader grants: 64 KiB to 1 MiB.
     pub stripe_size: u64,
+    /// Whether this reader is near its memory limit, so that no stream may exceed its credit.
+    pub is_strict: bool,
 }
 
 /// The services whose streams need a connection of their own that yields to other traffic. If

@@ -11,6 +11,8 @@ const SHORT_PERCENT: u64 = 50;
 const CRITICAL_PERCENT: u64 = 70;
 /// The rest of the limit is for the kernel, the code, and work that has begun.
 const FULL_PERCENT: u64 = 85;
+const EXHAUSTED_PERCENT: u64 = 90;
+const HARD_LIMIT_PERCENT: u64 = 95;
 /// A process with less of the limit cannot relieve a group that others fill.
 const RESPONSIBLE_PERCENT: u64 = 15;
 /// How long a reading is valid, and the time for one waiter to allocate before the next continues.
@@ -36,11 +38,12 @@ pub fn is_critical() -> bool {
 
 /// Reserves `bytes` for work that will allocate them within seconds, if `spare` more are free too.
 pub fn try_reserve(bytes: u64, spare: u64) -> bool {
-    static FORECAST: std::sync::Mutex<UsageForecast> = std::sync::Mutex::new(UsageForecast(None));
+    static RESERVATIONS: std::sync::Mutex<MemoryReservations> =
+        std::sync::Mutex::new(MemoryReservations(None));
     let Some(limit) = cgroup::limit() else { return true };
     let used = limit / 100 * used_percent(limit);
     let most = (limit / 100 * FULL_PERCENT).saturating_sub(spare);
-    FORECAST.lock().unwrap_or_else(PoisonError::into_inner).try_add(
+    RESERVATIONS.lock().unwrap_or_else(PoisonError::into_inner).try_add(
         Instant::now(),
         used,
         bytes,
@@ -49,9 +52,9 @@ pub fn try_reserve(bytes: u64, spare: u64) -> bool {
 }
 
 /// The time of the last reservation, and the bytes in use once all reservations are allocated.
-struct UsageForecast(Option<(Instant, u64)>);
+struct MemoryReservations(Option<(Instant, u64)>);
 
-impl UsageForecast {
+impl MemoryReservations {
     fn try_add(&mut self, now: Instant, used: u64, bytes: u64, most: u64) -> bool {
         self.0.take_if(|(time, _)| now >= *time + RESERVATION_PERIOD);
         let total = self.0.map_or(used, |(_, expected)| expected.max(used)) + bytes;
@@ -65,6 +68,16 @@ impl UsageForecast {
 /// Whether new work has to [wait](wait_for_room).
 pub fn is_full() -> bool {
     cgroup::limit().is_some_and(|limit| used_percent(limit) >= FULL_PERCENT)
+}
+
+/// Whether new work must be refused, because even waiting takes memory.
+pub fn is_at_hard_limit() -> bool {
+    cgroup::limit().is_some_and(|limit| used_percent(limit) >= HARD_LIMIT_PERCENT)
+}
+
+/// Whether the work that has begun must slow down, and waiting work must give up its data.
+pub fn is_exhausted() -> bool {
+    cgroup::limit().is_some_and(|limit| used_percent(limit) >= EXHAUSTED_PERCENT)
 }
 
 /// Waits while the process is close to its memory limit.
@@ -124,10 +137,10 @@ mod tests {
     #[test]
     fn reservations_count_once_until_the_reading_includes_them() {
         let now = Instant::now();
-        let mut forecast = UsageForecast(None);
-        assert!(forecast.try_add(now, 10, 50, 100));
-        assert!(!forecast.try_add(now, 10, 50, 100));
-        assert!(forecast.try_add(now, 55, 40, 100));
-        assert!(forecast.try_add(now + RESERVATION_PERIOD, 10, 50, 100));
+        let mut reservations = MemoryReservations(None);
+        assert!(reservations.try_add(now, 10, 50, 100));
+        assert!(!reservations.try_add(now, 10, 50, 100));
+        assert!(reservations.try_add(now, 55, 40, 100));
+        assert!(reservations.try_add(now + RESERVATION_PERIOD, 10, 50, 100));
     }
 }

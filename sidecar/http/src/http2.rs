@@ -7,6 +7,8 @@ mod body;
 mod client;
 mod connection;
 mod limits;
+mod paced_reads;
+mod request_queue;
 mod server;
 mod window_tuner;
 mod writer;

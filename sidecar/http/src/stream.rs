@@ -344,12 +344,16 @@ impl TunnelSource {
 
 /// The connection that a body arrives on.
 pub trait StallTracker: Clone + Unpin + Send + Sync + 'static {
+    /// Whether a stalled body can block other streams.
+    fn needs_tracking(&self) -> bool;
+
     /// Polled while the application does not read the body, and dropped when it resumes.
     fn track_stall(&self) -> impl Future<Output = Infallible> + Send;
 }
 
 /// A body from the peer `P`, with a count of the bytes read. A short body is read on demand. A long
-/// one gets a reader task, which detects a stalled application so that it blocks no other stream.
+/// one without credit gets a reader task, which detects a stalled application so that it blocks no
+/// other stream.
 pub struct MeshBody<P> {
     source: MeshBodySource,
     hint: SizeHint,
@@ -429,9 +433,9 @@ impl<P: StallTracker> MeshBody<P> {
         }
     }
 
-    /// Moves the rest of the body to a reader task, unless it has one.
+    /// Moves the rest of the body to a reader task, unless it has one or needs none.
     pub fn spawn_reader(&mut self) {
-        if self.tunnel_sender.is_some() {
+        if self.tunnel_sender.is_some() || !self.peer.needs_tracking() {
             return;
         }
         let (frames, receiver) = mpsc::channel(1);

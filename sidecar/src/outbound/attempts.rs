@@ -165,8 +165,10 @@ fn is_application_absent(failure: &OutboundError) -> bool {
 /// endpoint.
 fn most_informative(before: Option<OutboundError>, now: OutboundError) -> OutboundError {
     match before {
+        // the call can wait for that endpoint
+        Some(backlog @ OutboundError::Backlog { .. }) => backlog,
         Some(refused @ OutboundError::Refused { .. })
-            if !matches!(now, OutboundError::Refused { .. }) =>
+            if !matches!(now, OutboundError::Refused { .. } | OutboundError::Backlog { .. }) =>
         {
             refused
         }

@@ -107,6 +107,15 @@ pub(crate) enum OutboundError {
         /// The peer.
         endpoint: String,
     },
+    /// The peer delays new streams, and the call cannot wait any longer.
+    #[error(
+        "{endpoint} lacks the memory or CPU for more calls: raise the limits of its sidecar, or \
+         add endpoints"
+    )]
+    Backlog {
+        /// The peer.
+        endpoint: String,
+    },
     /// A connect timeout expired.
     #[error("{what} within {:?}", rounded(*limit))]
     Timeout {
@@ -249,7 +258,9 @@ impl OutboundError {
             Self::BackendLimit(closed) => closed.reason(),
             Self::Descriptors(_) => ReasonCode::NoDescriptors,
             Self::ClientGone => ReasonCode::TcpReset,
-            Self::StreamLimit { .. } | Self::Overloaded { .. } => ReasonCode::Overloaded,
+            Self::StreamLimit { .. } | Self::Backlog { .. } | Self::Overloaded { .. } => {
+                ReasonCode::Overloaded
+            }
         }
     }
 }

@@ -11,7 +11,7 @@ use super::error::{
 };
 use super::opener::{OptimisticData, StreamOpener};
 use super::pool::PeerPool;
-use super::silent_endpoints::{SilentEndpoints, WaitPermit};
+use super::silent_endpoints::{SilentEndpoints, WaitPermit, wait_for_backlog};
 use super::unresponsive_cluster::ClusterFailover;
 use crate::access_log::{AccessLogEntry, AwaitedStep, ByteMeter};
 use crate::load_balancing::ByteCounting;
@@ -91,7 +91,8 @@ impl StreamConnector {
                     Ok(opened) => return Ok(opened),
                     Err(failed) => failed,
                 };
-            if O::UDP || !retryable {
+            let is_backlog = matches!(failure, OutboundError::Backlog { .. });
+            if (O::UDP && !is_backlog) || !retryable {
                 return Err(failure);
             }
             if all_absent {
@@ -383,7 +384,7 @@ async fn send_header<O: StreamOpener>(
     connector: &StreamConnector,
 ) -> Result<O::Opened, OpenAttemptError> {
     let until = attempt.until(began);
-    let (mut halves, lease) = open_halves(peer, attempt, until, &connector.silent).await?;
+    let (mut halves, lease) = open_halves(peer, attempt, until).await?;
     let left = match until.saturating_duration_since(Instant::now()) {
         left if left < attempt.timeout / 2 && peer.sidecar().is_some_and(has_backlog) => {
             attempt.timeout
@@ -417,7 +418,7 @@ async fn send_header<O: StreamOpener>(
         }
         sleep_until(attempt.deadline).await;
         if let Some(sidecar) = peer.sidecar() {
-            Box::pin(connector.silent.wait_for_backlog(sidecar)).await;
+            Box::pin(wait_for_backlog(sidecar)).await;
         }
     };
     tokio::select! {
@@ -437,7 +438,6 @@ async fn open_halves(
     peer: &StreamPeer,
     attempt: &EndpointAttempt,
     until: Instant,
-    silent: &SilentEndpoints,
 ) -> Result<(StreamHalves, StreamLease), OpenAttemptError> {
     let sidecar = match peer {
         StreamPeer::Sidecar(sidecar) => sidecar,
@@ -447,19 +447,18 @@ async fn open_halves(
     };
     // a waiting stream counts toward the peer's load
     let lease = sidecar.lease();
-    let at_limit = async {
-        sidecar.wait_stream_limit(until, attempt.has_alternatives()).await;
-        if !attempt.has_alternatives() {
-            Box::pin(silent.wait_for_backlog(sidecar)).await;
-        }
-    };
     let opened = tokio::select! {
         biased;
         opened = sidecar.connection.open_bi() => opened,
         // an unresponsive peer will not raise the stream limit
         () = sidecar.wait_suspect(), if attempt.may_abandon => return Err(unresponsive(sidecar)),
-        () = at_limit => {
-            let failure = OutboundError::StreamLimit { endpoint: sidecar.to_string() };
+        () = sidecar.wait_stream_limit(until, attempt.has_alternatives()) => {
+            let endpoint = sidecar.to_string();
+            let failure = if has_backlog(sidecar) {
+                OutboundError::Backlog { endpoint }
+            } else {
+                OutboundError::StreamLimit { endpoint }
+            };
             return Err(OpenAttemptError { failure, retryable: true });
         }
     };
@@ -539,6 +538,10 @@ pub(crate) fn check_reply(
             let code = u64::from(code);
             let failure = OutboundError::Refused { endpoint: peer.to_string(), code };
             Err(OpenAttemptError { failure, retryable: is_retryable_refusal(code) })
+        }
+        Ok(DataMessage::Backlog(_)) => {
+            let failure = OutboundError::Backlog { endpoint: peer.to_string() };
+            Err(OpenAttemptError { failure, retryable: true })
         }
         Ok(other) => {
             let text = format!("unexpected message {} instead of a stream reply", other.kind());

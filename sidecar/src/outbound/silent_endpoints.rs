@@ -22,6 +22,8 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 /// No connection becomes suspect within this time of a stream's header.
 const CHECK_DELAY: Duration = Duration::from_millis(500);
 const ROUND_PAUSE: Duration = Duration::from_millis(250);
+/// Without jitter. Each round may send the first data again.
+const MAX_BACKLOG_PAUSE: Duration = Duration::from_secs(2);
 /// How much later than a new connection an old one may respond after an outage.
 const RECOVERY_GRACE: Duration = Duration::from_secs(1);
 
@@ -58,8 +60,13 @@ impl SilentEndpoints {
 
     /// Until when the call may wait, if it may.
     fn deadline<'a>(&'a self, permit: &mut WaitPermit<'a>) -> Option<Instant> {
+        self.is_enabled().then(|| self.start_waiting(permit))?
+    }
+
+    /// The same, whatever the defaults are.
+    fn start_waiting<'a>(&'a self, permit: &mut WaitPermit<'a>) -> Option<Instant> {
         let now = Instant::now();
-        if permit.is_none() && self.is_enabled() {
+        if permit.is_none() {
             *permit = Some((self.waiting.try_acquire().ok()?, now + MAX_SILENT_WAIT));
         }
         permit.as_ref().map(|(_, deadline)| *deadline).filter(|deadline| now < *deadline)
@@ -89,13 +96,20 @@ impl SilentEndpoints {
             && route.view.borrow().as_ref().is_some_and(|view| has_endpoint(view, route.port))
     }
 
-    /// Whether silence explains the `failure` of a round. If so, pauses before the next one.
+    /// Pauses before the next round if silence or a backlog explains the `failure` of the last.
     pub(super) async fn wait_for_next_round<'a>(
         &'a self,
         failure: &OutboundError,
         route: &OutboundRoute,
         permit: &mut WaitPermit<'a>,
     ) -> bool {
+        if let OutboundError::Backlog { .. } = failure {
+            let Some(deadline) = self.start_waiting(permit) else { return false };
+            let waited = MAX_SILENT_WAIT.saturating_sub(deadline - Instant::now());
+            let pause = (waited / 2).clamp(ROUND_PAUSE, MAX_BACKLOG_PAUSE);
+            sleep(pause.mul_f64(1.0 + rand::random::<f64>())).await;
+            return true;
+        }
         let is_silence =
             is_unreachable(failure) || matches!(failure, OutboundError::NoGateway { .. });
         let may_return = is_silence
@@ -137,7 +151,7 @@ impl SilentEndpoints {
         loop {
             let overdue = async {
                 sleep_until(deadline).await;
-                self.wait_for_backlog(peer).await;
+                wait_for_backlog(peer).await;
             };
             tokio::select! {
                 biased;
@@ -146,13 +160,6 @@ impl SilentEndpoints {
             }
             deadline = Instant::now() + attempt.limit;
         }
-    }
-
-    /// Waits while `peer` delays new streams for its memory, within the same limits as for silence.
-    pub(super) async fn wait_for_backlog(&self, peer: &PeerConnection) {
-        let Ok(_permit) = self.waiting.try_acquire() else { return };
-        // the caller reports the timeout
-        let _ = timeout(MAX_SILENT_WAIT, peer.readers.flow_control().wait_for_backlog()).await;
     }
 
     /// Resolves when the endpoint responds on another connection, but not on `peer`.
@@ -182,6 +189,12 @@ impl SilentEndpoints {
         })?;
         Some(DialPlan::new(same, &route.service))
     }
+}
+
+/// Waits while `peer` delays the streams that are open. Its stream limit bounds their number.
+pub(super) async fn wait_for_backlog(peer: &PeerConnection) {
+    // the caller reports the timeout
+    let _ = timeout(MAX_SILENT_WAIT, peer.readers.flow_control().wait_for_backlog()).await;
 }
 
 /// Waits while `route` has no endpoint, and its former endpoint `peer` does not respond.

@@ -118,6 +118,10 @@ impl StreamPeer {
 }
 
 impl StallTracker for StreamPeer {
+    fn needs_tracking(&self) -> bool {
+        self.readers().is_some_and(|readers| !readers.flow_control().uses_credit())
+    }
+
     async fn track_stall(&self) -> Infallible {
         match self.readers() {
             Some(readers) => readers.track_stall().await,

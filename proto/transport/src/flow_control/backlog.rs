@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 const NOTICE_INTERVAL: Duration = Duration::from_millis(250);
+const EXHAUSTION_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// Covers a retransmission, and the reply to the last stream that has waited.
 const NOTICE_LIFETIME: Duration = Duration::from_secs(3);
 const LATE_ACCEPTANCE: Duration = Duration::from_secs(2);
@@ -27,11 +28,13 @@ impl BacklogNotices {
 
 impl FlowControl {
     /// Waits until this process has memory for another stream, and tells the peer meanwhile.
+    /// Also returns if memory is exhausted, because waiting streams must be discarded then.
     pub async fn wait_for_room(&self) {
         let mut room = pin!(memory::wait_for_room());
         while memory::is_full() {
             self.send_backlog_notice();
-            if timeout(NOTICE_INTERVAL, &mut room).await.is_ok() {
+            if memory::is_exhausted() || timeout(EXHAUSTION_CHECK_INTERVAL, &mut room).await.is_ok()
+            {
                 return;
             }
         }

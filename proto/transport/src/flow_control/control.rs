@@ -134,6 +134,7 @@ impl FlowControl {
         match *message {
             DataMessage::StreamCredit(credit) => {
                 state.peer_stripe_size = credit.stripe_size.clamp(MIN_STRIPE, STRIPE);
+                state.credits.is_strict = credit.is_strict;
                 state.credits.set_limit(credit.stream, credit.limit);
             }
             DataMessage::StripeGrant(grant) => {

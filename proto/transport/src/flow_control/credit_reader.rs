@@ -13,6 +13,8 @@ use std::time::{Duration, Instant};
 const MIN_WINDOW: u64 = 16 << 10;
 /// A slow reader has only this near the memory limit.
 const CRITICAL_WINDOW: u64 = 4 << 10;
+/// Every reader has only this at the limit.
+const EXHAUSTED_WINDOW: u64 = 1 << 10;
 /// The window is what was read in about this many round trips, or in the shortest period.
 const ROUND_TRIPS: u32 = 6;
 const MIN_PERIOD: Duration = Duration::from_millis(20);
@@ -112,6 +114,7 @@ impl CreditReader {
         let flow_control = &self.flow_control;
         let period = MIN_PERIOD.max(flow_control.connection.rtt() * ROUND_TRIPS);
         let is_critical = memory::is_critical();
+        let is_exhausted = is_critical && memory::is_exhausted();
         let state = &mut *flow_control.lock();
         let streams = state.granted.len().max(1) as u64;
         let credit = state.granted.entry(self.stream).or_insert_with(|| GrantedCredit {
@@ -132,7 +135,9 @@ impl CreditReader {
         let most = flow_control.stream_window.max(FREE_STRIPES * flow_control.stripe_size);
         let steady = (self.sustained / 2).min(MAX_STEADY_WINDOW).min(MAX_STEADY_WINDOWS / streams);
         let mut window = self.recent.max(steady).clamp(MIN_WINDOW, MIN_WINDOW + share).min(most);
-        if is_critical {
+        if is_exhausted {
+            window = EXHAUSTED_WINDOW;
+        } else if is_critical {
             window = window.min(CRITICAL_WINDOW + proven / 4);
         }
         self.next_grant = offset + window / if elapsed > period { 2 } else { 4 };
@@ -161,7 +166,12 @@ impl Drop for CreditReader {
 
 impl FlowControl {
     pub(super) fn credit_message(&self, stream: u64, limit: u64) -> StreamCredit {
-        StreamCredit { stream, limit, stripe_size: self.stripe_size }
+        StreamCredit {
+            stream,
+            limit,
+            stripe_size: self.stripe_size,
+            is_strict: memory::is_critical(),
+        }
     }
 }
 

@@ -34,6 +34,8 @@ pub(super) struct ReceivedCredits {
     streams: FxHashMap<u64, ReceivedCredit>,
     /// The used part of the allowance.
     excess: u64,
+    /// The peer has no memory for the allowance.
+    pub(super) is_strict: bool,
 }
 
 #[derive(Debug)]
@@ -82,6 +84,9 @@ impl ReceivedCredits {
     /// A stream may use half of the `allowance` that the others leave.
     fn room_until(&self, stream: u64, allowance: u64) -> u64 {
         let Some(credit) = self.streams.get(&stream) else { return u64::MAX };
+        if self.is_strict && allowance != u64::MAX {
+            return credit.limit;
+        }
         let share = allowance.saturating_sub(self.excess - credit.excess()) / 2;
         credit.limit.saturating_add(share)
     }

@@ -29,7 +29,7 @@ pub(crate) fn fragment_size(addr: SocketAddr) -> Option<u16> {
     (addr.ip() == FRAGMENTING_IP).then(|| addr.port())
 }
 
-/// The packets that did not arrive within one batch.
+/// The packets that did not arrive within one batch, or were taken out of theirs.
 #[derive(Default)]
 pub(super) struct ReceivedFragments {
     partial: Reassembler,
@@ -64,6 +64,16 @@ impl ReceivedFragments {
                 batch.copy_within(range.clone(), meta.len);
                 meta.len += range.len();
             }
+        }
+    }
+
+    /// Takes the packets out of `batch`, to be delivered one by one. quinn keeps a whole batch
+    /// allocated as long as any stream has unread data in it.
+    pub(super) fn separate(&mut self, meta: &mut RecvMeta, batch: &[u8]) {
+        if meta.len > meta.stride || !self.complete.is_empty() {
+            let packets = batch[..meta.len].chunks(meta.stride.max(1));
+            self.complete.extend(packets.map(|packet| (*meta, packet.to_vec())));
+            meta.len = 0;
         }
     }
 

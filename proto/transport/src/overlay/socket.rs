@@ -12,6 +12,7 @@ use super::{Inner, virtual_addr};
 use crate::congestion::is_paced;
 use crate::redundancy::{DuplicationReason, take_mark};
 use crate::tunnel::{TunnelBatch, is_tunnel_addr};
+use causeway_runtime::memory;
 use causeway_wire::packet::{DatagramKind, dcid};
 use causeway_wire::probe::PROBE_LEN;
 use causeway_wire::{Cid, CidKind};
@@ -65,9 +66,14 @@ impl AsyncUdpSocket for Inner {
         }
         let table = self.table.load();
         let clock = self.clock();
+        let has_batch = meta[..count].iter().any(|meta| meta.len > meta.stride);
+        let is_memory_short = has_batch && memory::is_short();
         for (meta, buf) in meta.iter_mut().zip(bufs).take(count) {
             self.filter_batch(&table, meta, buf, clock);
             fragments.reassemble(meta, buf);
+            if is_memory_short {
+                fragments.separate(meta, buf);
+            }
         }
         Poll::Ready(Ok(count))
     }

@@ -55,7 +55,10 @@ pub(crate) fn messages() -> Examples<DataMessage> {
         .with("backlog", BacklogNotice)
         .with("tcp-keepalive-query", TcpKeepaliveQuery { stream: 8 })
         .with("tcp-keepalive-reply", TcpKeepaliveReply { is_enabled: true })
-        .with("stream-credit", StreamCredit { stream: 0x1234, limit: 70_000, stripe_size: 65_536 })
+        .with(
+            "stream-credit",
+            StreamCredit { stream: 0x1234, limit: 70_000, stripe_size: 65_536, is_strict: true },
+        )
         .with(
             "background-services",
             BackgroundServices {

@@ -1,7 +1,7 @@
 //! Reads a message body over HTTP/2.
 
 use super::connection::Http2StreamPermit;
-use super::limits::MIN_STREAM_WINDOW;
+use super::limits::SMALLEST_WINDOW;
 use super::window_tuner::RecvWindowUsage;
 use crate::app_error::AppError;
 use crate::headers::content_length;
@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, ready};
 
-const LARGE_BODY: u64 = MIN_STREAM_WINDOW as u64 / 2;
+const LARGE_BODY: u64 = SMALLEST_WINDOW as u64 / 2;
 
 /// What may come next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,7 +50,7 @@ impl Http2Body {
     ) -> Self {
         let length = content_length(headers);
         let bodies = Arc::clone(bodies);
-        bodies.open.fetch_add(1, Relaxed);
+        bodies.on_open();
         Self {
             stream,
             length,
@@ -71,22 +71,16 @@ impl Http2Body {
         self.read += bytes;
     }
 
-    /// Returns credit. While memory is short, it keeps half of the smallest window.
-    fn release_credit(&mut self, is_short: bool) {
-        let flow = self.stream.flow_control();
-        let smallest = MIN_STREAM_WINDOW as usize;
-        let keeps_half = is_short
-            && flow.used_capacity().checked_add_signed(flow.available_capacity()) == Some(smallest);
-        let bytes = self.unreleased.saturating_sub(if keeps_half { smallest / 2 } else { 0 });
-        self.unreleased -= bytes;
+    fn release_credit(&mut self) {
+        let bytes = std::mem::take(&mut self.unreleased);
         // Fails only if more is released than was received.
-        let _ = flow.release_capacity(bytes);
+        let _ = self.stream.flow_control().release_capacity(bytes);
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Frame<Bytes>>, h2::Error>> {
         if self.next == Http2BodyState::Data {
             if self.unreleased > 0 {
-                self.release_credit(memory::is_short());
+                self.release_credit();
             }
             match ready!(self.stream.poll_data(cx)) {
                 Some(Ok(data)) => {
@@ -94,7 +88,7 @@ impl Http2Body {
                     self.count_read(data.len() as u64);
                     // otherwise, the data counts against the window until it has been passed on
                     if !memory::is_short() {
-                        self.release_credit(false);
+                        self.release_credit();
                     }
                     return Poll::Ready(Ok(Some(Frame::data(data))));
                 }
@@ -112,7 +106,7 @@ impl Http2Body {
 
 impl Drop for Http2Body {
     fn drop(&mut self) {
-        self.bodies.open.fetch_sub(1, Relaxed);
+        self.bodies.on_close();
         if self.read >= LARGE_BODY {
             self.bodies.large.lock().remove(&self.stream.stream_id());
         }

@@ -1,7 +1,8 @@
 //! HTTP/2 connections to an application, with tracking of their stream limits.
 
-use super::limits::APPLICATION_WINDOW;
-use super::window_tuner::{RecvWindowUsage, WindowTuner};
+use super::limits::send_buffer_size;
+use super::paced_reads::PacedReads;
+use super::window_tuner::{RecvWindowUsage, WindowTuner, first_window};
 use super::{CONNECTION_WINDOW, MAX_HEADER_LIST_SIZE};
 use bytes::Bytes;
 use h2::client::{Builder, SendRequest};
@@ -83,9 +84,11 @@ impl Http2Connection {
         tcp: TcpStream,
         guard: impl Send + 'static,
     ) -> Result<Self, Http2ConnectError> {
+        let window = first_window();
         let mut builder = Builder::new();
         builder
-            .initial_window_size(*APPLICATION_WINDOW)
+            .max_send_buffer_size(send_buffer_size())
+            .initial_window_size(window)
             .initial_connection_window_size(CONNECTION_WINDOW);
         builder
             .max_header_list_size(MAX_HEADER_LIST_SIZE)
@@ -94,7 +97,7 @@ impl Http2Connection {
         builder
             .max_concurrent_reset_streams(MAX_RESET_STREAMS)
             .max_local_error_reset_streams(Some(MAX_LATE_FRAMES));
-        let (sender, connection) = builder.handshake(tcp).await?;
+        let (sender, connection) = builder.handshake(PacedReads::new(tcp)).await?;
         let (state, mut update) = watch::channel(Http2ConnectionState::New);
         let shared = Http2Shared {
             state,
@@ -103,7 +106,7 @@ impl Http2Connection {
             bodies: Arc::default(),
         };
         let this = Self { sender, shared: Arc::new(shared) };
-        tokio::spawn(drive(connection, Arc::clone(&this.shared), guard));
+        tokio::spawn(drive(connection, Arc::clone(&this.shared), window, guard));
         let update =
             timeout(SETTINGS_TIMEOUT, update.wait_for(|state| *state != Http2ConnectionState::New))
                 .await;
@@ -161,12 +164,12 @@ impl Http2Shared {
 
 /// Drives `connection` to completion and publishes its state.
 async fn drive(
-    mut connection: h2::client::Connection<TcpStream, Bytes>,
+    mut connection: h2::client::Connection<PacedReads<TcpStream>, Bytes>,
     shared: Arc<Http2Shared>,
+    window: u32,
     _guard: impl Send + 'static,
 ) {
-    let mut tuner =
-        WindowTuner::new(Arc::clone(&shared.bodies), connection.ping_pong(), *APPLICATION_WINDOW);
+    let mut tuner = WindowTuner::new(Arc::clone(&shared.bodies), connection.ping_pong(), window);
     let ended = poll_fn(|cx| {
         let polled = Pin::new(&mut connection).poll(cx);
         tuner.poll(cx, |tuned| connection.set_initial_window_size(tuned.stream));

@@ -8,7 +8,10 @@ use std::time::Duration;
 const MAX_STREAM_WINDOW: u32 = 256 << 10;
 /// Half of the protocol's initial window. h2 returns credit by then, so a stream that has begun
 /// before the settings arrived still gets more.
-pub(super) const MIN_STREAM_WINDOW: u32 = 32 << 10;
+const MIN_STREAM_WINDOW: u32 = 32 << 10;
+/// A restricted window is this part of the ordinary one.
+const RESTRICTED_DIVISOR: u32 = 8;
+pub(super) const SMALLEST_WINDOW: u32 = MIN_STREAM_WINDOW / RESTRICTED_DIVISOR;
 /// This many full windows would reach the memory limit.
 const WINDOWS_PER_LIMIT: u64 = 4096;
 
@@ -17,6 +20,19 @@ pub(super) static APPLICATION_WINDOW: LazyLock<u32> = LazyLock::new(|| {
     let share = causeway_runtime::memory::limit().unwrap_or(u64::MAX) / WINDOWS_PER_LIMIT;
     u32::try_from(share).unwrap_or(u32::MAX).clamp(MIN_STREAM_WINDOW, MAX_STREAM_WINDOW)
 });
+
+/// The stream window if there are many bodies, or little memory.
+pub(super) fn restricted_window() -> u32 {
+    *APPLICATION_WINDOW / RESTRICTED_DIVISOR
+}
+
+/// How much of a stream may wait for its socket, if the receiver's window is larger.
+pub(super) fn send_buffer_size() -> usize {
+    match *APPLICATION_WINDOW {
+        MAX_STREAM_WINDOW => MAX_STREAM_WINDOW as usize,
+        _ => restricted_window() as usize,
+    }
+}
 
 /// The limits of one connection.
 #[derive(Clone, Copy, Debug)]

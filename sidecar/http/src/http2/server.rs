@@ -1,8 +1,10 @@
 //! Serves an application's HTTP/2 requests.
 
 use super::body::Http2Body;
-use super::limits::APPLICATION_WINDOW;
-use super::window_tuner::{RecvWindowUsage, WindowTuner};
+use super::limits::send_buffer_size;
+use super::paced_reads::PacedReads;
+use super::request_queue::RequestQueue;
+use super::window_tuner::{RecvWindowUsage, WindowTuner, first_window};
 use super::writer::{Http2WriteError, Http2Writer};
 use super::{CONNECTION_WINDOW, Http2Limits, MAX_HEADER_LIST_SIZE};
 use crate::AppBody;
@@ -45,12 +47,6 @@ where
     B: Body<Data = Bytes> + Send + Unpin + 'static,
     B::Error: ResetCode + Send,
 {
-    let stream_window = *APPLICATION_WINDOW;
-    let mut builder = Builder::new();
-    builder
-        .initial_window_size(stream_window)
-        .initial_connection_window_size(limits.connection_window);
-    builder.max_header_list_size(MAX_HEADER_LIST_SIZE).max_concurrent_streams(limits.max_streams);
     let mut stop = pin!(stop);
     let mut ends = false;
     // h2 reads a client's initial windows at once, whatever the settings say
@@ -59,9 +55,16 @@ where
         () = wait_for_room() => {}
         () = &mut stop => return Ok(()),
     }
+    let stream_window = first_window();
+    let mut builder = Builder::new();
+    builder
+        .max_send_buffer_size(send_buffer_size())
+        .initial_window_size(stream_window)
+        .initial_connection_window_size(limits.connection_window);
+    builder.max_header_list_size(MAX_HEADER_LIST_SIZE).max_concurrent_streams(limits.max_streams);
     let handshake = tokio::select! {
         biased;
-        handshake = timeout(HEADER_TIMEOUT, builder.handshake(io)) => handshake,
+        handshake = timeout(HEADER_TIMEOUT, builder.handshake(PacedReads::new(io))) => handshake,
         () = &mut stop => return Ok(()),
     };
     let Ok(connection) = handshake else {
@@ -73,6 +76,14 @@ where
     let cancelled = Arc::new(AtomicU64::new(0));
     let bodies = Arc::<RecvWindowUsage>::default();
     let mut tuner = WindowTuner::new(Arc::clone(&bodies), connection.ping_pong(), stream_window);
+    let counter = &cancelled;
+    let start = move |(request, response)| {
+        let (interim, interim_rx) = interim_channel();
+        let handler = answer(request, interim);
+        let cancelled = Arc::clone(counter);
+        tokio::spawn(respond(response, interim_rx, handler, cancelled, limits.send_timeout));
+    };
+    let mut waiting = RequestQueue::default();
     loop {
         let accept = poll_fn(|cx| {
             let polled = connection.poll_accept(cx);
@@ -84,8 +95,12 @@ where
             polled
         });
         let accepted = tokio::select! {
-            // Accept pending requests before sending GOAWAY, or a first request could be lost.
             biased;
+            call = waiting.next(), if !waiting.is_empty() => {
+                call.into_iter().for_each(&start);
+                continue;
+            }
+            // Accept pending requests before sending GOAWAY, or a first request could be lost.
             accepted = accept => accepted,
             () = &mut stop, if !ends => {
                 ends = true;
@@ -104,14 +119,8 @@ where
         requests += 1;
         let (head, stream) = request.into_parts();
         let body = Http2Body::new(stream, &head.headers, &bodies, None).boxed();
-        let (interim, interim_rx) = interim_channel();
-        tokio::spawn(respond(
-            response,
-            interim_rx,
-            answer(Request::from_parts(head, body), interim),
-            Arc::clone(&cancelled),
-            limits.send_timeout,
-        ));
+        let request = Request::from_parts(head, body);
+        waiting.admit((request, response)).into_iter().for_each(&start);
     }
 }
 

@@ -1,8 +1,10 @@
-//! Grows a connection's receive windows to the bandwidth-delay product of a distant sender.
+//! Grows a connection's receive windows to the bandwidth-delay product of a distant sender, and
+//! shrinks them near the memory limit.
 //!
 //! Pings measure the round trip, and the readers of the bodies give the rate. HTTP/2 cannot take
 //! back a connection's credit, so its part of the budget is reserved until it closes.
 
+use super::limits::{APPLICATION_WINDOW, restricted_window};
 use causeway_runtime::memory;
 use h2::{FlowControl, Ping, PingPong, StreamId};
 use parking_lot::Mutex;
@@ -24,6 +26,11 @@ const STALLED_RESERVATIONS: u32 = 4;
 const FIRST_PING_BYTES: u64 = 128 << 10;
 /// gRPC servers close a connection with many pings.
 const PINGS: u8 = 2;
+/// Windows are restricted if those of all bodies exceed the memory limit divided by this.
+const RESTRICTION_DIVISOR: u64 = 6;
+
+/// The bodies that all connections receive, if there is a memory limit.
+static OPEN_BODIES: AtomicU64 = AtomicU64::new(0);
 
 /// What all connections may still reserve: an eighth of the memory limit, and at most 256 MiB.
 static BUDGET: LazyLock<Mutex<u32>> = LazyLock::new(|| {
@@ -34,10 +41,41 @@ static BUDGET: LazyLock<Mutex<u32>> = LazyLock::new(|| {
 /// The bodies that one connection receives. Returning their credit wakes its tuner.
 #[derive(Debug, Default)]
 pub(super) struct RecvWindowUsage {
-    pub(super) open: AtomicU32,
+    open: AtomicU32,
     pub(super) read_bytes: AtomicU64,
     /// Those that have used a good part of the smallest window.
     pub(super) large: Mutex<HashMap<StreamId, FlowControl>>,
+}
+
+impl RecvWindowUsage {
+    pub(super) fn on_open(&self) {
+        self.open.fetch_add(1, Relaxed);
+        if memory::limit().is_some() {
+            OPEN_BODIES.fetch_add(1, Relaxed);
+        }
+    }
+
+    pub(super) fn on_close(&self) {
+        self.open.fetch_sub(1, Relaxed);
+        if memory::limit().is_some() {
+            OPEN_BODIES.fetch_sub(1, Relaxed);
+        }
+    }
+}
+
+/// The stream window for a new connection.
+pub(super) fn first_window() -> u32 {
+    if needs_restriction() { restricted_window() } else { *APPLICATION_WINDOW }
+}
+
+fn needs_restriction() -> bool {
+    windows_exceed(RESTRICTION_DIVISOR) || memory::is_critical()
+}
+
+/// Whether ordinary windows for all bodies would exceed the memory limit divided by `divisor`.
+fn windows_exceed(divisor: u64) -> bool {
+    let bytes = OPEN_BODIES.load(Relaxed) * u64::from(*APPLICATION_WINDOW);
+    memory::limit().is_some_and(|limit| bytes > limit / divisor)
 }
 
 /// The windows that a connection should have, in bytes.
@@ -56,10 +94,11 @@ pub(super) struct WindowTuner {
     /// When the current sample of the rate began, and the bytes read until then.
     sample: (Instant, u64),
     reserved: u32,
-    initial_window: u32,
     window: u32,
     /// The last settings have made the window smaller.
     has_shrunk: bool,
+    /// Its streams have the smallest window, until there is ample memory again.
+    is_restricted: bool,
 }
 
 impl WindowTuner {
@@ -72,9 +111,9 @@ impl WindowTuner {
             min_rtt: None,
             sample: (Instant::now(), 0),
             reserved: 0,
-            initial_window: window,
             window,
-            has_shrunk: false,
+            has_shrunk: window < *APPLICATION_WINDOW,
+            is_restricted: window < *APPLICATION_WINDOW,
         }
     }
 
@@ -86,17 +125,13 @@ impl WindowTuner {
         apply: impl FnOnce(TunedWindows) -> Result<(), h2::Error>,
     ) {
         let read = self.bodies.read_bytes.load(Relaxed);
-        if read < FIRST_PING_BYTES {
-            return;
+        if read >= FIRST_PING_BYTES {
+            self.measure_rtt(cx);
         }
-        self.measure_rtt(cx);
-        match self.min_rtt {
-            Some(rtt) if rtt >= MIN_RTT => self.measure_rate(read, rtt),
-            _ if self.reserved == 0 => return,
-            _ => {}
+        if let Some(rtt) = self.min_rtt.filter(|rtt| *rtt >= MIN_RTT) {
+            self.measure_rate(read, rtt);
         }
-        let increase = if memory::is_critical() { 0 } else { self.reserved / self.shares() };
-        let stream = self.initial_window + increase;
+        let stream = self.stream_window();
         let windows =
             TunedWindows { stream, connection_increase: STALLED_RESERVATIONS * self.reserved };
         if (stream != self.window || self.has_shrunk) && apply(windows).is_ok() {
@@ -106,6 +141,20 @@ impl WindowTuner {
             self.has_shrunk = stream < self.window;
             self.window = stream;
             cx.waker().wake_by_ref();
+        }
+    }
+
+    fn stream_window(&mut self) -> u32 {
+        if needs_restriction() {
+            self.is_restricted = true;
+        } else if self.is_restricted && !memory::is_short() {
+            self.is_restricted = windows_exceed(2 * RESTRICTION_DIVISOR);
+        }
+        let increase = self.reserved / self.shares();
+        match self.is_restricted {
+            true if memory::is_critical() => restricted_window(),
+            true => restricted_window() + increase,
+            false => *APPLICATION_WINDOW + increase,
         }
     }
 
@@ -144,7 +193,8 @@ impl WindowTuner {
         }
         self.sample = (Instant::now(), read);
         let per_rtt = u128::from(read - read_before) * rtt.as_micros() / elapsed.as_micros();
-        let increase = (ROUND_TRIPS * per_rtt).saturating_sub(self.initial_window.into());
+        let base = if self.is_restricted { restricted_window() } else { *APPLICATION_WINDOW };
+        let increase = (ROUND_TRIPS * per_rtt).saturating_sub(base.into());
         let wanted = u32::try_from(increase * u128::from(self.shares())).unwrap_or(u32::MAX);
         let missing = wanted.min(MAX_RESERVATION).saturating_sub(self.reserved);
         if missing > 0 && !memory::is_short() {

@@ -259,10 +259,11 @@ impl RequestOpener {
             client_gone()
         })?;
         meter.add_to_mesh(count);
-        self.bytes += count;
+        // the part that crosses the limit may be read before a refusal too
         if self.bytes <= MAX_REPLAY_BYTES || !self.tunnel {
             self.sent.extend(parts.iter().cloned());
         }
+        self.bytes += count;
         Ok(parts)
     }
 }

@@ -1,0 +1,76 @@
+//! Holds the new requests of a connection while memory is full.
+
+use crate::AppBody;
+use bytes::Bytes;
+use causeway_runtime::memory;
+use causeway_wire::view::MAX_SILENT_WAIT;
+use h2::server::SendResponse;
+use http::Request;
+use std::collections::VecDeque;
+use std::task::{Context, Waker};
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+
+const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A request, and the stream for its response.
+pub(super) type Http2Call = (Request<AppBody>, SendResponse<Bytes>);
+
+/// The waiting requests, with their deadlines. The connection's stream limit bounds them.
+#[derive(Default)]
+pub(super) struct RequestQueue(VecDeque<(Http2Call, Instant)>);
+
+impl RequestQueue {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns `call` if it can start now. Otherwise it waits, or is refused at the hard limit.
+    pub(super) fn admit(&mut self, mut call: Http2Call) -> Option<Http2Call> {
+        if self.is_empty() && !memory::is_full() {
+            return Some(call);
+        }
+        if memory::is_at_hard_limit() {
+            refuse(&mut call);
+            return None;
+        }
+        if self.0.len() == self.0.capacity() {
+            self.remove_ended();
+        }
+        self.0.push_back((call, Instant::now() + MAX_SILENT_WAIT));
+        None
+    }
+
+    /// Waits for memory, and returns the oldest call unless it has ended. Cancel safe.
+    pub(super) async fn next(&mut self) -> Option<Http2Call> {
+        if timeout(REVIEW_INTERVAL, memory::wait_for_room()).await.is_err() {
+            self.remove_ended();
+            return None;
+        }
+        // the previous call allocates its memory first
+        tokio::task::yield_now().await;
+        let (mut call, _) = self.0.pop_front()?;
+        (!is_reset(&mut call)).then_some(call)
+    }
+
+    fn remove_ended(&mut self) {
+        let now = Instant::now();
+        self.0.retain_mut(|(call, deadline)| {
+            if *deadline <= now {
+                refuse(call);
+                return false;
+            }
+            !is_reset(call)
+        });
+    }
+}
+
+fn is_reset((_, response): &mut Http2Call) -> bool {
+    response.poll_reset(&mut Context::from_waker(Waker::noop())).is_ready()
+}
+
+/// Tells the client that it may send the request again.
+fn refuse((_, response): &mut Http2Call) {
+    memory::warn_waiting();
+    response.send_reset(h2::Reason::REFUSED_STREAM);
+}
