@@ -2,13 +2,15 @@
 
 mod allocator;
 mod cgroup;
+mod new_calls;
 mod pressure;
 
 pub use allocator::{fix_thresholds, trim};
 pub use cgroup::limit;
+pub use new_calls::{CallMemoryGuard, count_call};
 pub use pressure::{
-    is_at_hard_limit, is_critical, is_exhausted, is_full, is_short, try_reserve, wait_for_room,
-    warn_waiting,
+    expects_exhaustion, has_room_for, is_at_hard_limit, is_critical, is_exhausted, is_full,
+    is_short, wait_for_room, warn_waiting,
 };
 
 use crate::clock::next_tick;

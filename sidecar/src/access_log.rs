@@ -32,6 +32,7 @@ use causeway_model::{
 };
 use causeway_runtime::DrainGuard;
 use causeway_runtime::logs::{enter_span, is_debug_enabled};
+use causeway_runtime::memory::{CallMemoryGuard, count_call};
 use causeway_telemetry::FailureReason;
 use causeway_wire::CloseCode;
 use causeway_wire::data::WorkloadDescription;
@@ -132,6 +133,8 @@ pub(crate) struct AccessLogEntry {
     dry_run: OnceLock<Box<str>>,
     /// The connection's permit from the descriptor budget.
     pub(crate) descriptor: Option<OwnedSemaphorePermit>,
+    /// Counts the connection toward the expected memory.
+    _memory: Option<CallMemoryGuard>,
     _drain_guard: DrainGuard,
 }
 
@@ -212,6 +215,7 @@ impl AccessLogEntry {
             detail: String::new(),
             dry_run: OnceLock::new(),
             descriptor: None,
+            _memory: matches!(kind, LogEntryKind::Connection).then(count_call).flatten(),
             _drain_guard: drain_guard,
         }
     }

@@ -62,7 +62,7 @@ use authorization::{CallPolicies, authorize_opaque, wait_revoked};
 use call::{InboundCall, port_of};
 use causeway_model::{Defaults, Protocol, ReasonCode, ServiceName};
 use causeway_policy::InboundPolicy;
-use causeway_runtime::memory::{is_exhausted, try_reserve};
+use causeway_runtime::memory::has_room_for;
 use causeway_runtime::workers::spawn_in_place;
 use causeway_runtime::{Drain, InSpan, Tasks, Workers};
 use causeway_transport::{
@@ -184,7 +184,7 @@ impl InboundProxy {
                 tokio::task::yield_now().await;
             }
             let step =
-                next_step(peer.streams(), allowed, self.limits.max_streams_per_peer, try_reserve);
+                next_step(peer.streams(), allowed, self.limits.max_streams_per_peer, has_room_for);
             if let StreamLimitStep::Raise(raised) = step {
                 allowed = raised;
                 peer.connection.set_max_concurrent_bi_streams(VarInt::from_u32(allowed));
@@ -244,7 +244,7 @@ pub(crate) async fn serve_stream(
     access.is_served = inbound.policy.borrow().serves(&header.service);
     access.protocol = header.protocol;
     access.trace.read_stream_header(header);
-    if is_exhausted() && peer.sidecar().is_some() {
+    if peer.readers().is_some_and(|readers| readers.flow_control().must_discard_new_streams()) {
         return Box::pin(defer_stream(RelayStream::new((send, recv)), peer, &mut access)).await;
     }
     let _call = (header.protocol != Protocol::Udp).then(|| inbound.drain.call_guard());

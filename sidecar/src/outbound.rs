@@ -80,7 +80,7 @@ use error::{OpenAttemptError, client_gone};
 use http::RequestProxy;
 use late_detection::{open_unless_http, refuse_unless_http, wait_for_first_bytes};
 use open_stream::{StreamConnector, check_reply, first_frames, send_until_reply};
-use opener::{MAX_REPLAY_BYTES, OptimisticData, StreamOpener};
+use opener::{OptimisticData, StreamOpener, replay_limit};
 use protocol_detection::{ProtocolCell, classify, classify_by_port};
 use socket2::SockRef;
 use std::future::pending;
@@ -438,7 +438,7 @@ impl OptimisticData for TcpOpener<'_> {
             return Err(client_gone());
         }
         let Self { tcp, sent, detected, read_failed } = self;
-        let room = MAX_REPLAY_BYTES - sent.bytes;
+        let room = replay_limit().saturating_sub(sent.bytes);
         let is_detected = detected.initialized();
         let may_read = wanted && is_detected && !sent.eof && !*read_failed && room > 0;
         tokio::select! {

@@ -1,8 +1,7 @@
 //! Tells when to use small buffers, and delays new work near the memory limit.
 
-use super::{cgroup, private_bytes};
+use super::{cgroup, new_calls, private_bytes};
 use std::cell::Cell;
-use std::sync::PoisonError;
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 use tokio::time::sleep;
@@ -18,82 +17,59 @@ const RESPONSIBLE_PERCENT: u64 = 15;
 /// How long a reading is valid, and the time for one waiter to allocate before the next continues.
 const ADMISSION_INTERVAL: Duration = Duration::from_millis(5);
 const FULL_CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// After this time, the reading includes what a reservation has really needed.
-const RESERVATION_PERIOD: Duration = Duration::from_secs(5);
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 thread_local! {
-    static LAST_READING: Cell<Option<(Instant, u64)>> = const { Cell::new(None) };
+    static LAST_READING: Cell<Option<(Instant, MemoryUsage)>> = const { Cell::new(None) };
 }
 
 /// Whether half of the memory limit is in use.
 pub fn is_short() -> bool {
-    cgroup::limit().is_some_and(|limit| used_percent(limit) >= SHORT_PERCENT)
+    usage().expected >= SHORT_PERCENT
 }
 
 /// Whether the streams that have begun could fill the rest of the limit.
 pub fn is_critical() -> bool {
-    cgroup::limit().is_some_and(|limit| used_percent(limit) >= CRITICAL_PERCENT)
+    usage().expected >= CRITICAL_PERCENT
 }
 
-/// Reserves `bytes` for work that will allocate them within seconds, if `spare` more are free too.
-pub fn try_reserve(bytes: u64, spare: u64) -> bool {
-    static RESERVATIONS: std::sync::Mutex<MemoryReservations> =
-        std::sync::Mutex::new(MemoryReservations(None));
-    let Some(limit) = cgroup::limit() else { return true };
-    let used = limit / 100 * used_percent(limit);
-    let most = (limit / 100 * FULL_PERCENT).saturating_sub(spare);
-    RESERVATIONS.lock().unwrap_or_else(PoisonError::into_inner).try_add(
-        Instant::now(),
-        used,
-        bytes,
-        most,
-    )
-}
-
-/// The time of the last reservation, and the bytes in use once all reservations are allocated.
-struct MemoryReservations(Option<(Instant, u64)>);
-
-impl MemoryReservations {
-    fn try_add(&mut self, now: Instant, used: u64, bytes: u64, most: u64) -> bool {
-        self.0.take_if(|(time, _)| now >= *time + RESERVATION_PERIOD);
-        let total = self.0.map_or(used, |(_, expected)| expected.max(used)) + bytes;
-        if total <= most {
-            self.0 = Some((now, total));
-        }
-        total <= most
-    }
+/// Whether `bytes` more would not make the memory [full](is_full).
+pub fn has_room_for(bytes: u64) -> bool {
+    cgroup::limit().is_none_or(|limit| usage().expected + bytes * 100 / limit.max(1) < FULL_PERCENT)
 }
 
 /// Whether new work has to [wait](wait_for_room).
 pub fn is_full() -> bool {
-    cgroup::limit().is_some_and(|limit| used_percent(limit) >= FULL_PERCENT)
+    usage().expected >= FULL_PERCENT
 }
 
 /// Whether new work must be refused, because even waiting takes memory.
 pub fn is_at_hard_limit() -> bool {
-    cgroup::limit().is_some_and(|limit| used_percent(limit) >= HARD_LIMIT_PERCENT)
+    usage().measured >= HARD_LIMIT_PERCENT
 }
 
-/// Whether the work that has begun must slow down, and waiting work must give up its data.
+/// Whether waiting work should give up its data, if that can be sent again.
+pub fn expects_exhaustion() -> bool {
+    usage().expected >= EXHAUSTED_PERCENT
+}
+
+/// Whether the work that has begun must slow down.
 pub fn is_exhausted() -> bool {
-    cgroup::limit().is_some_and(|limit| used_percent(limit) >= EXHAUSTED_PERCENT)
+    usage().measured >= EXHAUSTED_PERCENT
 }
 
 /// Waits while the process is close to its memory limit.
 pub async fn wait_for_room() {
-    if let Some(limit) = cgroup::limit()
-        && used_percent(limit) >= FULL_PERCENT
-    {
-        Box::pin(wait_in_turn(limit)).await;
+    if is_full() {
+        Box::pin(wait_in_turn()).await;
     }
 }
 
-async fn wait_in_turn(limit: u64) {
+async fn wait_in_turn() {
     static QUEUE: Mutex<()> = Mutex::const_new(());
     let _turn = QUEUE.lock().await;
     sleep(ADMISSION_INTERVAL).await;
-    while used_percent(limit) >= FULL_PERCENT {
+    while is_full() {
         warn_waiting();
         sleep(FULL_CHECK_INTERVAL).await;
     }
@@ -114,33 +90,28 @@ pub fn warn_waiting() {
     }
 }
 
-fn used_percent(limit: u64) -> u64 {
-    if let Some((time, percent)) = LAST_READING.get()
-        && time.elapsed() < ADMISSION_INTERVAL
-    {
-        return percent;
-    }
-    let share = |bytes: u64| bytes * 100 / limit.max(1);
-    let mut percent = share(private_bytes().unwrap_or(0) as u64);
-    if percent > RESPONSIBLE_PERCENT {
-        // after a handover, the old process shares the limit
-        percent = percent.max(cgroup::private_bytes().map_or(0, share));
-    }
-    LAST_READING.set(Some((Instant::now(), percent)));
-    percent
+/// The memory in use, as percentages of the limit.
+#[derive(Clone, Copy, Default)]
+struct MemoryUsage {
+    measured: u64,
+    /// Including what new calls may still allocate.
+    expected: u64,
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn reservations_count_once_until_the_reading_includes_them() {
-        let now = Instant::now();
-        let mut reservations = MemoryReservations(None);
-        assert!(reservations.try_add(now, 10, 50, 100));
-        assert!(!reservations.try_add(now, 10, 50, 100));
-        assert!(reservations.try_add(now, 55, 40, 100));
-        assert!(reservations.try_add(now + RESERVATION_PERIOD, 10, 50, 100));
+fn usage() -> MemoryUsage {
+    let Some(limit) = cgroup::limit() else { return MemoryUsage::default() };
+    if let Some((time, usage)) = LAST_READING.get()
+        && time.elapsed() < ADMISSION_INTERVAL
+    {
+        return usage;
     }
+    let share = |bytes: u64| bytes * 100 / limit.max(1);
+    let mut measured = share(private_bytes().unwrap_or(0) as u64);
+    if measured > RESPONSIBLE_PERCENT {
+        // after a handover, the old process shares the limit
+        measured = measured.max(cgroup::private_bytes().map_or(0, share));
+    }
+    let usage = MemoryUsage { measured, expected: measured + share(new_calls::expected_bytes()) };
+    LAST_READING.set(Some((Instant::now(), usage)));
+    usage
 }

@@ -5,10 +5,8 @@
 
 use causeway_wire::data::INITIAL_CREDIT;
 
-/// What an upload may take at first: its credit, the packets that hold it, and its buffers.
-const STREAM_BYTES: u64 = 3 * INITIAL_CREDIT;
 /// The most that a small step needs. Thousands of streams that leave this free are mostly idle.
-const MAX_STEP_BYTES: u64 = 24 << 20;
+const MAX_STEP_BYTES: u64 = 8 << 20;
 
 /// What to do about a peer's stream limit.
 #[derive(Debug, PartialEq, Eq)]
@@ -24,15 +22,15 @@ pub(super) fn next_step(
     open: u32,
     allowed: u32,
     most: u32,
-    try_reserve: impl Fn(u64, u64) -> bool,
+    has_room_for: impl Fn(u64) -> bool,
 ) -> StreamLimitStep {
     if open <= allowed / 2 || allowed >= most {
         return StreamLimitStep::Keep;
     }
-    let cost = |limit: u32| u64::from(limit - allowed) * STREAM_BYTES;
+    let cost = |limit: u32| u64::from(limit - allowed) * INITIAL_CREDIT;
     let doubled = allowed.saturating_mul(2).min(most);
     // other peers need memory too
-    if try_reserve(cost(doubled), cost(doubled)) {
+    if has_room_for(2 * cost(doubled)) {
         return StreamLimitStep::Raise(doubled);
     }
     // quinn announces only more than an eighth of the limit
@@ -40,7 +38,7 @@ pub(super) fn next_step(
         return StreamLimitStep::Keep;
     }
     let raised = (allowed + allowed / 7 + 2).min(most);
-    if try_reserve(cost(raised).min(MAX_STEP_BYTES), 0) {
+    if has_room_for(cost(raised).min(MAX_STEP_BYTES)) {
         StreamLimitStep::Raise(raised)
     } else {
         StreamLimitStep::Wait
@@ -53,15 +51,14 @@ mod tests {
 
     #[test]
     fn unopened_streams_fit_into_free_memory() {
-        let step = |open, free_mib: u64| {
-            next_step(open, 1024, 20_000, |bytes, spare| bytes + spare < free_mib << 20)
-        };
+        let step =
+            |open, free_mib: u64| next_step(open, 1024, 20_000, |bytes| bytes < free_mib << 20);
         assert_eq!(step(513, 1024), StreamLimitStep::Raise(2048));
         assert_eq!(step(513, 10), StreamLimitStep::Keep);
         assert_eq!(step(1000, 20), StreamLimitStep::Raise(1172));
-        assert_eq!(step(1000, 10), StreamLimitStep::Wait);
+        assert_eq!(step(1000, 4), StreamLimitStep::Wait);
         assert_eq!(
-            next_step(7000, 7000, 8000, |bytes, _| bytes < 30 << 20),
+            next_step(7000, 7000, 8000, |bytes| bytes < 10 << 20),
             StreamLimitStep::Raise(8000)
         );
     }

@@ -15,6 +15,12 @@ use causeway_wire::data::StreamHeader;
 
 /// Maximum application bytes sent, and kept for replay, before the peer replies.
 pub(super) const MAX_REPLAY_BYTES: usize = 64 << 10;
+const CRITICAL_REPLAY_BYTES: usize = 4 << 10;
+
+/// How much to read ahead for a replay: less near the memory limit.
+pub(super) fn replay_limit() -> usize {
+    if causeway_runtime::memory::is_critical() { CRITICAL_REPLAY_BYTES } else { MAX_REPLAY_BYTES }
+}
 
 /// Opens a stream on an endpoint for a TCP connection, an HTTP request or a UDP flow.
 pub(crate) trait StreamOpener: Send {

@@ -28,16 +28,23 @@ impl BacklogNotices {
 
 impl FlowControl {
     /// Waits until this process has memory for another stream, and tells the peer meanwhile.
-    /// Also returns if memory is exhausted, because waiting streams must be discarded then.
+    /// Also returns if the stream must be discarded.
     pub async fn wait_for_room(&self) {
         let mut room = pin!(memory::wait_for_room());
         while memory::is_full() {
             self.send_backlog_notice();
-            if memory::is_exhausted() || timeout(EXHAUSTION_CHECK_INTERVAL, &mut room).await.is_ok()
+            if self.must_discard_new_streams()
+                || timeout(EXHAUSTION_CHECK_INTERVAL, &mut room).await.is_ok()
             {
                 return;
             }
         }
+    }
+
+    /// Whether there is no memory even for the data of waiting streams. An older peer does not open
+    /// them again, so it is refused as late as possible.
+    pub fn must_discard_new_streams(&self) -> bool {
+        if self.uses_credit { memory::expects_exhaustion() } else { memory::is_exhausted() }
     }
 
     /// Waits one interval, while the peer lacks streams because of this process's memory.

@@ -6,6 +6,7 @@ use crate::head::{MAX_HEADER_COUNT, ReasonPhrase, is_bodyless};
 use crate::headers::{has_token, is_coding, parse_length, tokens};
 use crate::request_target::{RawTarget, forwarded_target, normalize_target};
 use bytes::{Buf, Bytes, BytesMut};
+use causeway_runtime::memory;
 use http::header::{CONNECTION, CONTENT_LENGTH, TRANSFER_ENCODING};
 use http::uri::PathAndQuery;
 use http::{
@@ -23,6 +24,7 @@ use tokio::sync::oneshot;
 
 /// Bytes to reserve for each read.
 const READ_SIZE: usize = 16 << 10;
+const SMALL_READ_SIZE: usize = 4 << 10;
 /// Maximum size of a head or of trailers in bytes.
 const MAX_HEAD: usize = 64 << 10;
 /// Maximum length of a chunk size line in bytes, including extensions.
@@ -65,7 +67,7 @@ impl Http1Reader {
     fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         if self.mid_message && self.socket.layer.is_none() {
             ready!(self.socket.tcp.poll_read_ready(cx))?;
-            self.buffer.reserve(READ_SIZE);
+            self.buffer.reserve(if memory::is_critical() { SMALL_READ_SIZE } else { READ_SIZE });
             return self.socket.poll_read(cx, &mut self.buffer);
         }
         // Most messages are short, and copying one is cheaper than allocating a whole buffer.

@@ -14,7 +14,7 @@ use crate::head::ResponseHead;
 use crate::interim::{InterimReceiver, InterimSender, interim_channel};
 use crate::refusal::WithholdResponse;
 use bytes::Bytes;
-use causeway_runtime::memory::wait_for_room;
+use causeway_runtime::memory::{count_call, wait_for_room};
 use h2::server::{Builder, SendResponse};
 use http::{Request, Response};
 use http_body_util::BodyExt;
@@ -136,6 +136,7 @@ async fn respond<B>(
     B: Body<Data = Bytes> + Unpin,
     B::Error: ResetCode,
 {
+    let _memory = count_call();
     let mut handler = pin!(handler);
     let response = loop {
         tokio::select! {

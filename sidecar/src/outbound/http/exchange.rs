@@ -18,7 +18,7 @@ use crate::outbound::dial::EarlyUse;
 use crate::outbound::error::{OpenAttemptError, OutboundError, client_gone};
 use crate::outbound::lost_endpoint::wait_lost;
 use crate::outbound::open_stream::{StreamConnector, check_reply, first_frames, send_until_reply};
-use crate::outbound::opener::{MAX_REPLAY_BYTES, OptimisticData, StreamOpener};
+use crate::outbound::opener::{MAX_REPLAY_BYTES, OptimisticData, StreamOpener, replay_limit};
 use crate::peer::{PeerTarget, StreamLease};
 use crate::quic_stream::StreamHalves;
 use crate::routing::{BackendPermit, OutboundRoute};
@@ -281,7 +281,7 @@ impl OptimisticData for RequestOpener {
         meter: &ByteMeter,
         wanted: bool,
     ) -> Result<Vec<Bytes>, OpenAttemptError> {
-        if !wanted || self.complete || self.bytes >= MAX_REPLAY_BYTES {
+        if !wanted || self.complete || self.bytes >= replay_limit() {
             return std::future::pending().await;
         }
         self.next_frames(meter).await

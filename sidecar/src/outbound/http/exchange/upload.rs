@@ -7,7 +7,7 @@ use super::{
 use crate::access_log::{AccessLogEntry, ByteMeter};
 use crate::outbound::error::{OpenAttemptError, OutboundError};
 use crate::outbound::http::response_error::response_error;
-use crate::outbound::opener::{MAX_REPLAY_BYTES, OptimisticData};
+use crate::outbound::opener::{OptimisticData, replay_limit};
 use bytes::Bytes;
 use causeway_http::{MessageReadError, MessageWriter, ResponseHead};
 use causeway_runtime::InSpan;
@@ -119,7 +119,7 @@ impl RequestOpener {
                     .for_each(|connection| connection.set_sent(self.bytes as u64));
                 return Ok(true);
             }
-            if self.bytes >= MAX_REPLAY_BYTES && !self.tunnel {
+            if self.bytes >= replay_limit() && !self.tunnel {
                 return Ok(false);
             }
             *rest = self.next_frames(meter).await?;
