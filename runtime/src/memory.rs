@@ -2,13 +2,15 @@
 
 mod allocator;
 mod cgroup;
-mod new_calls;
+mod call_growth;
 mod pressure;
+mod read_pacer;
 
 pub use allocator::{fix_thresholds, trim};
 pub use cgroup::limit;
-pub use new_calls::{CallMemoryGuard, count_call};
-pub use pressure::{
+pub use call_growth::{CallMemoryGuard, count_call};
+pub use read_pacer::ReadPacer;
+pub use pressure::{wait_for_request_room,
     expects_exhaustion, has_room_for, is_at_hard_limit, is_critical, is_exhausted, is_full,
     is_short, wait_for_room, warn_waiting,
 };

@@ -315,7 +315,7 @@ impl PeerConnection {
     /// immediately if it was already marked.
     pub(crate) async fn wait_stream_limit(&self, until: tokio::time::Instant, fail_fast: bool) {
         if !(fail_fast && self.at_stream_limit.load(Relaxed)) {
-            tokio::time::sleep_until(until).await;
+            self.readers.flow_control().wait_for_deadline(until).await;
         }
         self.at_stream_limit.store(true, Relaxed);
     }

@@ -132,6 +132,28 @@ def excess_uploads() -> None:
         print(f"{len(received)} of 2400 uploads run in {private_mib(b)} MiB, and the rest wait")
 
 
+def sudden_load() -> None:
+    """Idle connections all become busy while the server's sidecar is paused."""
+    a, b, _line = linked(1000, 4)
+    b.start_sidecar("a")
+    with limited_sidecar(a, partial(a.start_sidecar, "b"), 40 << 20):
+        wait_for("the first call", partial(call, a.client))
+        connections = [connect(a.client, 60) for _ in range(SLOW_READERS)]
+        for connection in connections:
+            connection.sendall(b"1\n")
+            connection.makefile("rb").read(len(BLOCK))
+        b.processes[APPLICATION].send_signal(signal.SIGSTOP)
+        failures = select.poll()
+        for connection in connections:
+            connection.sendall(b" " * 60_000 + b"1\n")
+            failures.register(connection, select.POLLERR)
+        failed = failures.poll(5000)
+        b.processes[APPLICATION].send_signal(signal.SIGCONT)
+        expect(not failed, "connections were reset")
+        for connection in connections:
+            expect(connection.recv(1) != b"", "a call has failed")
+
+
 def full_memory() -> None:
     """Another process fills the server's control group for longer than the connect timeout."""
     a, b, _line = linked(1000, 4)
@@ -248,6 +270,7 @@ SCENARIOS: dict[str, Callable[[], None]] = {
     "background": background,
     "slow-uploads": slow_uploads,
     "excess-uploads": excess_uploads,
+    "sudden-load": sudden_load,
     "full-memory": full_memory,
     "full-link": partial(full_link, 10, 250_000),
     "full-link-short": partial(full_link, 4, 5000),

@@ -1,6 +1,6 @@
 //! Tells when to use small buffers, and delays new work near the memory limit.
 
-use super::{cgroup, new_calls, private_bytes};
+use super::{call_growth, cgroup, private_bytes};
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
@@ -17,9 +17,12 @@ const RESPONSIBLE_PERCENT: u64 = 15;
 /// How long a reading is valid, and the time for one waiter to allocate before the next continues.
 const ADMISSION_INTERVAL: Duration = Duration::from_millis(5);
 const FULL_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// A reading also expires once the limit divided by this has been allocated.
+const READING_DIVISOR: u64 = 64;
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 thread_local! {
+    static BYTES_SINCE_READING: Cell<u64> = const { Cell::new(0) };
     static LAST_READING: Cell<Option<(Instant, MemoryUsage)>> = const { Cell::new(None) };
 }
 
@@ -75,6 +78,30 @@ async fn wait_in_turn() {
     }
 }
 
+/// The same for a request on an open connection. Idle connections may keep the memory full, so it
+/// has a higher threshold, above which a few requests still start.
+pub async fn wait_for_request_room() {
+    static QUEUE: Mutex<()> = Mutex::const_new(());
+    let _turn = QUEUE.lock().await;
+    while expects_exhaustion() {
+        warn_waiting();
+        sleep(FULL_CHECK_INTERVAL).await;
+        if !is_at_hard_limit() {
+            break;
+        }
+    }
+}
+
+/// By how many percent of the limit the memory is [exhausted](is_exhausted), if it is.
+pub(super) fn excess_percent() -> Option<u64> {
+    usage().measured.checked_sub(EXHAUSTED_PERCENT)
+}
+
+/// Records `bytes` that the last reading lacks.
+pub(super) fn count_allocation(bytes: u64) {
+    BYTES_SINCE_READING.set(BYTES_SINCE_READING.get().saturating_add(bytes));
+}
+
 /// Logs that new calls wait for memory, at most twice a minute.
 pub fn warn_waiting() {
     static WARNED_AT: Mutex<Option<Instant>> = Mutex::const_new(None);
@@ -96,22 +123,27 @@ struct MemoryUsage {
     measured: u64,
     /// Including what new calls may still allocate.
     expected: u64,
+    /// The estimate for all calls that were open then, in bytes.
+    call_bytes: u64,
 }
 
 fn usage() -> MemoryUsage {
     let Some(limit) = cgroup::limit() else { return MemoryUsage::default() };
+    let share = |bytes: u64| bytes * 100 / limit.max(1);
     if let Some((time, usage)) = LAST_READING.get()
         && time.elapsed() < ADMISSION_INTERVAL
+        && BYTES_SINCE_READING.get() < limit / READING_DIVISOR
     {
-        return usage;
+        let added = call_growth::open_bytes().saturating_sub(usage.call_bytes);
+        return MemoryUsage { expected: usage.expected + share(added), ..usage };
     }
-    let share = |bytes: u64| bytes * 100 / limit.max(1);
     let mut measured = share(private_bytes().unwrap_or(0) as u64);
     if measured > RESPONSIBLE_PERCENT {
         // after a handover, the old process shares the limit
         measured = measured.max(cgroup::private_bytes().map_or(0, share));
     }
-    let usage = MemoryUsage { measured, expected: measured + share(new_calls::expected_bytes()) };
+    let usage = MemoryUsage { measured, call_bytes: call_growth::open_bytes(), expected: measured + share(call_growth::expected_bytes()) };
+    BYTES_SINCE_READING.set(0);
     LAST_READING.set(Some((Instant::now(), usage)));
     usage
 }

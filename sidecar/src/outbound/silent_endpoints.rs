@@ -138,8 +138,9 @@ impl SilentEndpoints {
         attempt: &EndpointAttempt,
         began: Instant,
     ) {
-        sleep_until(attempt.deadline.min(began + CHECK_DELAY)).await;
         let Some(sidecar) = peer.sidecar() else { return sleep_until(attempt.deadline).await };
+        let first_check = attempt.deadline.min(began + CHECK_DELAY);
+        sidecar.readers.flow_control().wait_for_deadline(first_check).await;
         // boxed, because few calls get here
         Box::pin(self.wait_responsive(sidecar, attempt)).await;
     }
@@ -150,7 +151,7 @@ impl SilentEndpoints {
         let mut deadline = attempt.deadline;
         loop {
             let overdue = async {
-                sleep_until(deadline).await;
+                peer.readers.flow_control().wait_for_deadline(deadline).await;
                 wait_for_backlog(peer).await;
             };
             tokio::select! {

@@ -11,6 +11,7 @@ const NOTICE_INTERVAL: Duration = Duration::from_millis(250);
 const EXHAUSTION_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// Covers a retransmission, and the reply to the last stream that has waited.
 const NOTICE_LIFETIME: Duration = Duration::from_secs(3);
+const MIN_PAUSE: Duration = Duration::from_millis(500);
 const LATE_ACCEPTANCE: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default)]
@@ -59,6 +60,20 @@ impl FlowControl {
     pub fn on_acceptance(&self, wait: Duration) {
         if wait > LATE_ACCEPTANCE {
             self.lock().backlog.on_notice();
+        }
+    }
+
+    /// Sleeps until the `deadline` of a new stream. If this process is paused meanwhile, replies
+    /// may be waiting unread, so that counts as a backlog too.
+    pub async fn wait_for_deadline(&self, deadline: Instant) {
+        let mut now = Instant::now();
+        while now < deadline {
+            let next = deadline.min(now + MIN_PAUSE);
+            sleep_until(next).await;
+            now = Instant::now();
+if now > next + MIN_PAUSE {
+                self.lock().backlog.on_notice();
+            }
         }
     }
 

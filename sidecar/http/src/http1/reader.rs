@@ -5,8 +5,8 @@ use crate::app_error::{AppError, Http1ParseError};
 use crate::head::{MAX_HEADER_COUNT, ReasonPhrase, is_bodyless};
 use crate::headers::{has_token, is_coding, parse_length, tokens};
 use crate::request_target::{RawTarget, forwarded_target, normalize_target};
-use bytes::{Buf, Bytes, BytesMut};
-use causeway_runtime::memory;
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use causeway_runtime::memory::ReadPacer;
 use http::header::{CONNECTION, CONTENT_LENGTH, TRANSFER_ENCODING};
 use http::uri::PathAndQuery;
 use http::{
@@ -24,7 +24,6 @@ use tokio::sync::oneshot;
 
 /// Bytes to reserve for each read.
 const READ_SIZE: usize = 16 << 10;
-const SMALL_READ_SIZE: usize = 4 << 10;
 /// Maximum size of a head or of trailers in bytes.
 const MAX_HEAD: usize = 64 << 10;
 /// Maximum length of a chunk size line in bytes, including extensions.
@@ -45,12 +44,12 @@ pub(super) struct Http1Reader {
     /// Whether a message is partly read.
     pub(super) mid_message: bool,
     /// Whether data was read since the last wait.
-    has_read: bool,
+    has_read: bool, pacer: ReadPacer,
 }
 
 impl Http1Reader {
     pub(super) fn new(socket: impl Into<Http1Socket>) -> Self {
-        Self { socket: socket.into(), buffer: BytesMut::new(), mid_message: false, has_read: false }
+        Self { socket: socket.into(), buffer: BytesMut::new(), mid_message: false, has_read: false, pacer: ReadPacer::default() }
     }
 
     /// Reads more data. Returns the number of bytes, or 0 at the end.
@@ -59,21 +58,23 @@ impl Http1Reader {
             self.prepare_to_wait();
             return Poll::Pending;
         };
+ReadPacer::on_read(count);
         self.mid_message |= count > 0;
         self.has_read = true;
         Poll::Ready(Ok(count))
     }
 
     fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
+let most = ready!(self.pacer.poll_turn(cx));
         if self.mid_message && self.socket.layer.is_none() {
             ready!(self.socket.tcp.poll_read_ready(cx))?;
-            self.buffer.reserve(if memory::is_critical() { SMALL_READ_SIZE } else { READ_SIZE });
+            self.buffer.reserve(READ_SIZE.min(most));
             return self.socket.poll_read(cx, &mut self.buffer);
         }
         // Most messages are short, and copying one is cheaper than allocating a whole buffer.
         SCRATCH.with_borrow_mut(|scratch| {
             scratch.clear();
-            let count = ready!(self.socket.poll_read(cx, scratch))?;
+            let count = ready!(self.socket.poll_read(cx, &mut scratch.limit(most)))?;
             self.buffer.extend_from_slice(scratch);
             Poll::Ready(Ok(count))
         })

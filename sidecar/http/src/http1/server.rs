@@ -1,5 +1,6 @@
 //! Serves an application's HTTP/1.1 requests.
 
+use causeway_runtime::memory;
 use super::reader::{Http1Body, Http1Head, Http1Reader, parse_request};
 use super::writer::{self, Http1WriteError, Http1Writer};
 use super::{BodyFraming, Http1Socket, Http1Tunnel, LINGER, PendingUpgrade};
@@ -65,6 +66,10 @@ where
             Ok(None) => return None,
             Err(invalid) => return Some(refuse(&socket, invalid).await),
         };
+        if memory::expects_exhaustion() {
+            Box::pin(memory::wait_for_request_room()).await;
+        }
+        let _memory = memory::count_call();
         let (request, client) = request;
         let response = {
             // pinned here, because each move would copy this large future

@@ -27,7 +27,7 @@ impl RequestQueue {
 
     /// Returns `call` if it can start now. Otherwise it waits, or is refused at the hard limit.
     pub(super) fn admit(&mut self, mut call: Http2Call) -> Option<Http2Call> {
-        if self.is_empty() && !memory::is_full() {
+        if self.is_empty() && !memory::expects_exhaustion() {
             return Some(call);
         }
         if memory::is_at_hard_limit() {
@@ -43,7 +43,7 @@ impl RequestQueue {
 
     /// Waits for memory, and returns the oldest call unless it has ended. Cancel safe.
     pub(super) async fn next(&mut self) -> Option<Http2Call> {
-        if timeout(REVIEW_INTERVAL, memory::wait_for_room()).await.is_err() {
+        if timeout(REVIEW_INTERVAL, memory::wait_for_request_room()).await.is_err() {
             self.remove_ended();
             return None;
         }

@@ -29,6 +29,11 @@ impl Drop for CallMemoryGuard {
     }
 }
 
+/// The full estimate for all open calls.
+pub(super) fn open_bytes() -> u64 {
+    OPEN_CALLS.load(Relaxed) * CALL_BYTES
+}
+
 /// The bytes that recent calls may still allocate.
 pub(super) fn expected_bytes() -> u64 {
     static GROWTH: Mutex<Option<CallGrowth>> = Mutex::new(None);
