@@ -1,0 +1,1 @@
+"""The tests of databases that span clusters. `../databases` runs them."""
