@@ -19,7 +19,7 @@ pub(crate) use report::HealthCallback;
 use crate::config::{HealthCheck, HealthCheckKind, ServeSpec, SidecarConfig};
 use crate::host_ports;
 use crate::inbound::AppConnector;
-use causeway_model::{Health, Protocol, ServiceName};
+use causeway_model::{Health, Protocol, ServiceName, Transport};
 use causeway_runtime::clock::next_tick;
 use causeway_runtime::{InSpan, Readiness, ReadyGuard, Tasks, log_span};
 use check::{HealthCheckMethod, HealthCheckOutcome};
@@ -231,6 +231,7 @@ impl HealthCheckTask {
                 "the application is not listening yet: the service is unhealthy until it is"
             );
         }
+        let mut closed = None;
         let mut not_before = Instant::now();
         loop {
             let is_routine = self.target.method == HealthCheckMethod::SocketTable
@@ -248,7 +249,9 @@ impl HealthCheckTask {
                 () = self.target.refused.notified() => {
                     sleep(not_before.saturating_duration_since(Instant::now())).await;
                     // a socket may be listening while something else refuses connections
-                    if self.target.method == HealthCheckMethod::SocketTable {
+                    if self.target.method == HealthCheckMethod::SocketTable
+                        && !self.lacks_listener()
+                    {
                         self.target.method = HealthCheckMethod::Tcp;
                         self.target.schedule.use_socket_table(false);
                     }
@@ -259,11 +262,22 @@ impl HealthCheckTask {
                 result = self.check() => result,
             };
             drop(first.take());
+            if result != HealthCheckResult::Refused {
+                closed = None;
+            } else if closed.is_none() {
+                closed = Some(self.app.closed_ports.add(&self.target.service, self.target.port));
+            }
             let healthy = self.target.state.is_healthy();
             wait = self.target.schedule.next_delay(result, healthy, rand::random());
             wait = wait.map(|wait| wait.max(MIN_CHECK_GAP));
             not_before = Instant::now() + MIN_CHECK_GAP;
         }
+    }
+
+    /// Whether the socket table explains a refusal. It shows a restart sooner than connections do.
+    fn lacks_listener(&self) -> bool {
+        let addrs = self.app.addrs(&self.target.service, self.target.port);
+        !addrs.into_iter().any(|addr| host_ports::is_listening(addr, Transport::Tcp))
     }
 
     /// Runs one check and applies its result.

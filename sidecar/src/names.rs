@@ -50,6 +50,12 @@ pub(crate) trait ServiceDirectory: Send + Sync + 'static {
     /// Subscribes to the service of `name` until the result is dropped. A name that pins a cluster
     /// sees only that cluster's offers.
     fn subscribe(&self, name: &VipName) -> SubscribedService;
+
+    /// Extends the subscription `to` a name once it has an address, before that is handed out.
+    fn with_address(&self, _name: &VipName, _vip: Vip, to: SubscribedService) -> SubscribedService {
+        to
+    }
+
     /// Whether a clusterset name has another address than the local name. Known once a gateway has
     /// sent any service.
     fn has_clusterset_addresses(&self) -> bool {
@@ -310,6 +316,7 @@ impl NameTable {
         let excess = remembered.len().saturating_sub(capacity);
         for (name, vip) in remembered.into_iter().skip(excess) {
             let subscribed = self.directory.subscribe(&name);
+let subscribed = self.directory.with_address(&name, vip, subscribed);
             let name = ActiveName::new(name, vip, subscribed);
             let (name, _) = self.table.write().add(name);
             if let Some(observer) = self.observer.get() {
@@ -357,7 +364,7 @@ impl NameTable {
             ))
         };
         match result.map_err(slow)?.map_err(lookup_error) {
-            Ok(vip) => Ok(Ok(ActiveName::new(name.clone(), vip, subscribed))),
+            Ok(vip) => { let subscribed = self.directory.with_address(name, vip, subscribed); Ok(Ok(ActiveName::new(name.clone(), vip, subscribed))) }
             Err(MeshNameError::Unknown) => Ok(Err(MissingNamePart::Vip)),
             Err(error) => Err(error),
         }

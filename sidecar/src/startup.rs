@@ -5,6 +5,7 @@
 
 mod addresses;
 mod capture;
+mod closed_sockets;
 mod control;
 mod credential;
 mod data_path;
@@ -150,6 +151,7 @@ async fn start(
     let capture = capture.begin(&config, &admission, &runtime, &metrics)?;
     let plaintext = plaintext::start(&config, &mut sockets, &admission, &drain, &runtime)?;
     let closed = addresses::closed(&config);
+    let closed_sockets = closed_sockets::ClosedSocketFilter::new(&config);
     let udp_ports = udp_ports::resume(&config);
     let overlay = overlay(&config, &data, sockets.has_predecessor()).await?;
     metrics.registry(|registry| overlay.metrics().register(registry));
@@ -203,7 +205,7 @@ async fn start(
     );
 
     let data_path = DataPathBuilder {
-        udp_ports,
+        udp_ports, closed_sockets,
         config: &config,
         overlay: &overlay,
         endpoint: &endpoint,

@@ -88,7 +88,8 @@ class Cluster:
         self._start(
             index,
             f"""sidecar --zone z1 --token-file {self._token("--service db.test")} {" ".join(serve)}
-            --member db-{index} --capture redirect --capture-udp false
+            --state-dir /run/{self.site.host(index)} --member db-{index}
+            --capture redirect --capture-udp false
             --dns-kubernetes cluster.local --dns-resolv-conf /dev/null""",
         )
         self.command("export db.test")

@@ -1,5 +1,6 @@
 """Named members of one service in two clusters. Each application reports what it sees."""
 
+import errno
 import socket
 from contextlib import suppress
 from functools import partial
@@ -25,18 +26,24 @@ class Member:
         self.name = f"db-{index}.{cluster.name}.{SERVICE}"
         cluster.site.create_host(index)
         self.tcp, self.udp = new_socket(self.host), new_socket(self.host, socket.SOCK_DGRAM)
+        self.tcp.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         self.tcp.bind(("", PORT))
         self.udp.bind(("", PORT))
-        self.tcp.listen()
-        for serve in (self._serve_tcp, self._serve_udp):
-            Thread(target=serve, daemon=True).start()
+        self.listen()
+        Thread(target=self._serve_udp, daemon=True).start()
         cluster.start_member(index, PORT)
 
     def _serve_tcp(self) -> None:
-        while True:
-            connection, (source, _) = self.tcp.accept()
-            with connection, suppress(ConnectionError):
-                connection.sendall(f"{self.name} {source}".encode())
+        # until the port is closed
+        with suppress(OSError):
+            while True:
+                connection, (source, _) = self.tcp.accept()
+                with connection, suppress(ConnectionError):
+                    connection.sendall(f"{self.name} {source}".encode())
+
+    def listen(self) -> None:
+        self.tcp.listen()
+        Thread(target=self._serve_tcp, daemon=True).start()
 
     def _serve_udp(self) -> None:
         while True:
@@ -77,6 +84,19 @@ def expect_no_failover(client: Member, server: Member) -> None:
     expect_addresses(client, server)
 
 
+def expect_closed_port(client: Member, server: Member) -> None:
+    [address] = client.resolve(server.name)
+
+    def expect_refusal() -> None:
+        with new_socket(client.host) as connection:
+            expect(connection.connect_ex((address, PORT)) == errno.ECONNREFUSED, "it connects")
+
+    server.tcp.shutdown(socket.SHUT_RD)
+    wait_for("connect() is refused", expect_refusal)
+    server.listen()
+    wait_for("the port is open again", partial(expect_addresses, client, server))
+
+
 def test() -> None:
     Path("resolv.conf").write_text("nameserver 127.0.0.1\n")
     run("mount --bind resolv.conf /etc/resolv.conf")
@@ -95,4 +115,5 @@ def test() -> None:
     each = sorted(client.resolve(member.name)[0] for member in members)
     expect(client.resolve(SERVICE) == each, f"the service has {client.resolve(SERVICE)}")
     for server in members[1:3]:
+        expect_closed_port(client, server)
         expect_no_failover(client, server)

@@ -497,7 +497,7 @@ mod tests {
             older_keys: Box::default(),
             seq: 0,
             attached: true,
-            member: None,
+            member: None, closed_ports: Default::default(), instance: None,
         }
     }
 

@@ -7,6 +7,7 @@
 
 mod close_reason;
 mod descriptions;
+mod endpoint_updates;
 mod evacuations;
 
 mod guard;

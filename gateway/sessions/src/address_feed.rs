@@ -2,10 +2,11 @@
 
 use causeway_gateway_state::PlatformView;
 use causeway_inventory::InventoryChange;
-use causeway_wire::addresses::{AddressAnswer, AddressIs, AddressQuery, Placement, WatchAddresses};
+use causeway_wire::addresses::{AddressAnswer, AddressIs, AddressQuery, Placement, SummaryUpdate, WatchAddresses};
 use causeway_wire::control::ToSidecar;
-use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 
 /// A query and the last answer sent.
 struct WatchedQuery {
@@ -35,6 +36,7 @@ impl WatchedQuery {
 pub(crate) struct AddressFeed {
     queries: BTreeMap<u64, WatchedQuery>,
     has_summary: bool,
+    closed_sockets: Arc<BTreeSet<SocketAddr>>,
     placement: Option<Placement>,
 }
 
@@ -82,6 +84,19 @@ impl AddressFeed {
     /// Makes the next update contain the whole summary.
     pub(crate) fn reset_summary(&mut self) {
         self.has_summary = false;
+    }
+
+    /// The ports of instances that were closed or opened since the last call, if any.
+    pub(crate) fn socket_changes(&mut self, view: &PlatformView<'_>) -> Option<ToSidecar> {
+        let now = view.closed_sockets();
+        let before = std::mem::replace(&mut self.closed_sockets, Arc::clone(now));
+        (before != *now).then(|| {
+            ToSidecar::from(SummaryUpdate {
+                closed_sockets: now.difference(&before).copied().collect(),
+                opened_sockets: before.difference(now).copied().collect(),
+                ..SummaryUpdate::default()
+            })
+        })
     }
 
     /// The messages to send after `change`. With `checks_all`, anything may have changed.

@@ -175,7 +175,7 @@ mod tests {
             weight: 1,
             overlay: Vec::new(),
             former: Vec::new(),
-            member: None,
+            member: None, closed_ports: Default::default(),
         }
         .into()
     }

@@ -5,7 +5,7 @@ use causeway_catalog::{Catalog, DeclarePorts};
 use causeway_gateway_state::{
     ClusterReplica, LiveWorkloads, RequestError, min_enforcing_version, protocol_mismatch,
 };
-use causeway_model::{ReasonCode, ServiceName, SpiffeRole};
+use causeway_model::{Defaults, InstanceDigest, MAX_CLOSED_PORTS, ReasonCode, ServiceName, SpiffeRole};
 use causeway_presence::{WorkloadRow, WorkloadService};
 use causeway_wire::control::{Advice, MAX_SERVED, Register, ServedService};
 use std::collections::BTreeSet;
@@ -19,7 +19,7 @@ const MEMBER_FORMAT: u16 = 5;
 
 /// Where a sidecar's served ports come from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum PortSource {
+enum PortSource {
     /// Its own configuration. A mismatch is reported as an error.
     Configuration,
     /// A platform controller, which changes the service's ports at the same time.
@@ -32,8 +32,12 @@ pub(crate) async fn register(
     workloads: &LiveWorkloads,
     sidecar: &AttachedSidecar,
     register: &Register,
-    source: PortSource,
+    instance: Option<&str>,
 ) -> Result<(), RequestError> {
+    let source = match instance {
+        Some(_) => PortSource::Controller,
+        None => PortSource::Configuration,
+    };
     check_service_count(register.services.len())?;
     let catalog = replica.catalog();
     if let Some(served) = register
@@ -70,6 +74,11 @@ pub(crate) async fn register(
             health: served.health,
         })
         .collect();
+    // Otherwise a gateway may still be rolled back to a release that cannot read these fields.
+    let has_new_fields = catalog.defaults() >= Defaults::V0_3;
+    let closed_ports = register.closed_ports.iter().take(MAX_CLOSED_PORTS).filter(|(name, port)| {
+        has_new_fields && *port != 0 && register.services.iter().any(|served| served.name == *name)
+    });
     let row = WorkloadRow {
         workload: sidecar.workload,
         identity: sidecar.identity.clone(),
@@ -82,7 +91,7 @@ pub(crate) async fn register(
         older_keys: sidecar.svid_keys.iter().skip(1).copied().collect(),
         seq: 0,
         attached: true,
-        member: register.member.clone(),
+        member: register.member.clone(), closed_ports: closed_ports.cloned().collect(), instance: instance.filter(|_| has_new_fields).map(InstanceDigest::of),
     };
     tracing::debug!(services = row.services.len(), weight = row.weight, "registering");
     Ok(workloads.attach(row)?)

@@ -14,7 +14,7 @@ use crate::address_feed::AddressFeed;
 use crate::attached_sidecar::AttachedSidecar;
 use crate::issuance;
 use crate::rate_limits::SidecarRateLimits;
-use crate::registration::{self, PortSource};
+use crate::registration;
 use crate::renewal_deadline::RenewalDeadline;
 use crate::stream::{MessageDigest, MeteredReader, SidecarSessionError, SidecarWriter};
 use assignments::SessionAssignment;
@@ -364,17 +364,12 @@ impl<'h> SidecarSession<'h> {
             .supersede_connections(self.sidecar.workload, self.connection.stable_id());
         // The workload calls out even if the registration waits for a quorum or is refused.
         self.send_egress_policies().await?;
-        let source = match self.assignment.instance {
-            Some(_) => PortSource::Controller,
-            None => PortSource::Configuration,
-        };
         let registered = registration::register(
             &self.state.replica,
             &self.state.workloads,
             &self.sidecar,
             &request,
-            source,
-        )
+self.assignment.instance.as_deref(),        )
         .await;
         if let Err(error) = registered {
             let refused = error.into_refusal(request.request);

@@ -15,7 +15,7 @@ mod versions;
 
 use crate::attached_sidecar::AttachedSidecar;
 use crate::fixture::{Client, Fixture, SOON};
-use crate::registration::{self, PortSource};
+use crate::registration;
 use causeway_catalog::{CreateToken, TokenKind, TokenVerifier};
 use causeway_identity::KeyPair;
 use causeway_model::SpiffeId;
@@ -103,7 +103,7 @@ fn register(request: u32) -> Register {
         weight: 1,
         overlay: Vec::new(),
         former: Vec::new(),
-        member: None,
+        member: None, closed_ports: Default::default(),
     }
 }
 
@@ -308,9 +308,9 @@ async fn controller_assigned_ports_may_differ_from_the_declared_ones() {
     let gateway = start_gateway().await;
     declare(&gateway, 7, "payments.shop").await;
     for (port, source, expected) in [
-        ("80/http", PortSource::Configuration, Ok(())),
-        ("81/http", PortSource::Configuration, Err("ports-differ")),
-        ("81/http", PortSource::Controller, Ok(())),
+        ("80/http", None, Ok(())),
+        ("81/http", None, Err("ports-differ")),
+        ("81/http", Some("pod"), Ok(())),
     ] {
         let (sidecar, asked) = asking(&gateway, port);
         let registered = registration::register(
@@ -339,7 +339,7 @@ async fn without_a_leader_no_registration_is_refused_permanently() {
         &gateway.state.workloads,
         &sidecar,
         &asked,
-        PortSource::Configuration,
+        None,
     )
     .await
     .unwrap_err();
@@ -350,7 +350,7 @@ async fn without_a_leader_no_registration_is_refused_permanently() {
         &gateway.state.workloads,
         &sidecar,
         &asked,
-        PortSource::Configuration,
+        None,
     )
     .await
     .unwrap_err();

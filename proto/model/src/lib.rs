@@ -70,7 +70,7 @@ pub use hash::splitmix64;
 pub use id::{ClusterId, Epoch, Incarnation, NodeId, Revision, ServiceHandle, WorkloadId};
 pub use locality::Locality;
 pub use maybe_known::MaybeKnown;
-pub use member::{MAX_MEMBERS, MemberName, ServiceAddressing};
+pub use member::{InstanceDigest, MAX_CLOSED_PORTS, MAX_MEMBERS, MemberName, ServiceAddressing};
 pub use name::{ClusterName, GatewayName, Label, ServiceName};
 pub use reason_code::ReasonCode;
 pub use revocation::{Revocation, RevokedSubject, trust_bundle_len};

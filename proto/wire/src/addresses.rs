@@ -21,6 +21,9 @@ pub const MAX_ADDED_QUERIES: usize = 256;
 /// Maximum number of addresses of one instance.
 pub const MAX_INSTANCE_ADDRESSES: usize = 8;
 
+/// Maximum number of closed ports of instances that a gateway reports.
+pub const MAX_CLOSED_SOCKETS: usize = 2048;
+
 /// A question about an address.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum AddressQuery {

@@ -209,6 +209,9 @@ pub struct Register {
     /// Its own name in each of its services.
     #[serde(with = "Since::<5>")]
     pub member: Option<Label>,
+    /// The served TCP ports at which the application refuses connections.
+    #[serde(with = "Since::<5>")]
+    pub closed_ports: Vec<(ServiceName, u16)>,
 }
 
 /// Reports the health of a served service.

@@ -2,7 +2,7 @@
 
 use crate::cid::Cid;
 use crate::codec::at_most;
-use causeway_model::{
+use causeway_model::{MAX_CLOSED_PORTS, 
     ClusterFacts, ClusterId, Epoch, EvacuatedShares, Health, Label, Locality, MAX_MEMBERS,
     MaybeKnown, PortKey, PortSet, ReasonCode, Revision, Revocation, RouteName, ServiceAddressing,
     ServiceHandle, ServiceName, Since, SpiffeId, TrustDomain, WorkloadId,
@@ -108,6 +108,9 @@ pub struct MemberView {
     pub is_published: bool,
     /// Its sidecar, while that runs.
     pub endpoint: Option<EndpointView>,
+    /// The TCP ports at which its application refuses connections.
+    #[serde(deserialize_with = "at_most::<_, _, MAX_CLOSED_PORTS>")]
+    pub closed_ports: Vec<u16>,
 }
 
 /// The names that lead to an offer, besides the one that is pinned to its cluster.

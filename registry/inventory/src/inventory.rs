@@ -51,6 +51,8 @@ pub struct InventoryChange {
     pub has_node_ports: bool,
     /// Whether the summary's service networks changed.
     pub has_service_networks: bool,
+    /// Whether ports of instances have been closed or opened.
+    pub has_closed_sockets: bool,
     /// Answers about these addresses.
     pub addresses: BTreeSet<IpAddr>,
     /// Answers about these ports of nodes.

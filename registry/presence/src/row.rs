@@ -1,6 +1,6 @@
 //! A workload's row, its limits and the errors for exceeding them.
 
-use causeway_model::{
+use causeway_model::{InstanceDigest, 
     Health, Label, Locality, PortSet, ReasonCode, ServiceName, Since, SpiffeId, WorkloadId,
 };
 use serde::{Deserialize, Serialize};
@@ -48,6 +48,12 @@ pub struct WorkloadRow {
     /// Its own name in each of its services.
     #[serde(with = "Since::<5>")]
     pub member: Option<Label>,
+    /// The served TCP ports at which its application refuses connections.
+    #[serde(with = "Since::<5>")]
+    pub closed_ports: Box<[(ServiceName, u16)]>,
+    /// The instance of the platform that it runs in.
+    #[serde(with = "Since::<5>")]
+    pub instance: Option<InstanceDigest>,
 }
 
 /// Why a row was not accepted.
@@ -201,7 +207,9 @@ impl WorkloadRow {
             + text(self.locality.region.len())
             + text(self.locality.zone.len())
             + text(self.release.len())
-            + self.member.as_ref().map_or(0, |name| text(name.as_str().len()));
+            + self.member.as_ref().map_or(0, |name| text(name.as_str().len()))
+            + self.closed_ports.iter().map(|(service, _)| name(service) + PORT).sum::<usize>()
+            + self.instance.map_or(0, |_| INTEGER);
         // assume the maximum, because keys are added after validation
         let keys = self.svid_key.len() * (1 + Self::MAX_OLDER_KEYS) + INTEGER;
         // workload, weight, seq, attached, and the lengths of the two other lists
@@ -211,6 +219,12 @@ impl WorkloadRow {
     /// The service of that name, if the workload serves it.
     pub fn service(&self, name: &ServiceName) -> Option<&WorkloadService> {
         self.services.iter().find(|service| service.name == *name)
+    }
+
+    /// The closed ports of `service`. A workload that is not attached cannot report their opening.
+    pub fn closed_ports_of(&self, service: &ServiceName) -> Vec<u16> {
+        let closed = self.closed_ports.iter().filter(|(name, _)| self.attached && name == service);
+        closed.map(|(_, port)| *port).collect()
     }
 
     /// Whether `other` describes the same endpoint, ignoring owner state, version and keys.
@@ -259,7 +273,7 @@ impl WorkloadRow {
             && self.identity == other.identity
             && self.locality == other.locality
             && self.weight == other.weight
-            && self.member == other.member
+            && self.member == other.member && self.closed_ports == other.closed_ports && self.instance == other.instance
             && self.overlay == other.overlay
             && self.release == other.release
     }
@@ -289,7 +303,7 @@ pub(crate) mod tests {
             older_keys: Box::default(),
             seq: 0,
             attached: false,
-            member: None,
+            member: None, closed_ports: Default::default(), instance: None,
         }
     }
 

@@ -38,7 +38,7 @@ fn row(number: u64) -> WorkloadRow {
         older_keys: Box::default(),
         seq: number,
         attached: true,
-        member: None,
+        member: None, closed_ports: Default::default(), instance: None,
     }
 }
 

@@ -17,6 +17,9 @@ pub(crate) const ADD_PORT: u16 = 15007;
 pub(crate) const DELETE_PORT: u16 = 15008;
 /// Distinguishes markers from the sidecar's other datagrams.
 pub(crate) const MARKER_TTL: u32 = 1;
+/// The same for markers that close and open their own destination address and port.
+pub(crate) const ADD_SOCKET_TTL: u32 = 2;
+pub(crate) const DELETE_SOCKET_TTL: u32 = 3;
 /// The destination of a marker that closes a port.
 pub(crate) const ADD_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 8);
 /// The destination of a marker that opens it again.
@@ -25,6 +28,8 @@ pub(crate) const DELETE_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 9);
 /// The destinations to which the application's new TCP connections are refused. The kernel holds up
 /// to 65,535 per family and ignores further ones.
 pub type ClosedAddresses = ClosedSet<IpAddr>;
+/// The same for single ports of an address.
+pub type ClosedSockets = ClosedSet<SocketAddr>;
 /// The UDP ports that other hosts cannot reach, except with replies.
 pub type ClosedUdpPorts = ClosedSet<u16>;
 
@@ -32,6 +37,10 @@ pub type ClosedUdpPorts = ClosedSet<u16>;
 pub trait Closable: Copy + Ord + FromStr + ToString {
     /// The file in the state directory that lists those that may be closed.
     const JOURNAL: &str;
+    /// The TTL of the marker that closes it.
+    const CLOSING_TTL: u32 = MARKER_TTL;
+    /// The TTL of the marker that opens it.
+    const OPENING_TTL: u32 = MARKER_TTL;
 
     /// The destination of the marker that closes it.
     fn closing_marker(self) -> SocketAddr;
@@ -49,6 +58,20 @@ impl Closable for IpAddr {
 
     fn opening_marker(self) -> SocketAddr {
         (self.to_canonical(), DELETE_PORT).into()
+    }
+}
+
+impl Closable for SocketAddr {
+    const JOURNAL: &str = "closed-sockets";
+    const CLOSING_TTL: u32 = ADD_SOCKET_TTL;
+    const OPENING_TTL: u32 = DELETE_SOCKET_TTL;
+
+    fn closing_marker(self) -> SocketAddr {
+        self
+    }
+
+    fn opening_marker(self) -> SocketAddr {
+        self
     }
 }
 
@@ -89,12 +112,12 @@ impl<T: Closable> ClosedSet<T> {
     pub fn resume(state_dir: &Path) -> io::Result<Self> {
         let set = Self::read(state_dir)?;
         // After a reboot, the journal is left but the kernel's set is empty.
-        set.closed.iter().try_for_each(|one| send_marker(one.closing_marker()))?;
+        set.closed.iter().try_for_each(|one| send_marker(one.closing_marker(), T::CLOSING_TTL))?;
         Ok(set)
     }
 
     fn read(state_dir: &Path) -> io::Result<Self> {
-        require_rules()?;
+        require_rules::<T>()?;
         let journal = state_dir.join(T::JOURNAL);
         let text = match std::fs::read_to_string(&journal) {
             Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
@@ -105,7 +128,7 @@ impl<T: Closable> ClosedSet<T> {
 
     /// Whether the rules are installed for this user.
     pub fn is_supported() -> bool {
-        require_rules().is_ok()
+        require_rules::<T>().is_ok()
     }
 
     /// What is closed now.
@@ -121,15 +144,15 @@ impl<T: Closable> ClosedSet<T> {
         if self.closed == *wanted {
             return Ok(());
         }
-        require_rules()?;
+        require_rules::<T>()?;
         for one in &self.closed - wanted {
-            send_marker(one.opening_marker())?;
+            send_marker(one.opening_marker(), T::OPENING_TTL)?;
             self.closed.remove(&one);
         }
         // In this order, the journal lists all that is closed whenever the process is killed.
         self.write_journal(wanted)?;
         for one in wanted - &self.closed {
-            send_marker(one.closing_marker())?;
+            send_marker(one.closing_marker(), T::CLOSING_TTL)?;
             self.closed.insert(one);
         }
         Ok(())
@@ -144,16 +167,16 @@ impl<T: Closable> ClosedSet<T> {
 }
 
 /// Tests the rules with a marker that stays on this host even without them.
-fn require_rules() -> io::Result<()> {
-    send_marker((Ipv4Addr::LOCALHOST, DELETE_PORT).into())
+fn require_rules<T: Closable>() -> io::Result<()> {
+    send_marker((Ipv4Addr::LOCALHOST, DELETE_PORT).into(), T::OPENING_TTL)
 }
 
-fn send_marker(to: SocketAddr) -> io::Result<()> {
+fn send_marker(to: SocketAddr, ttl: u32) -> io::Result<()> {
     let send = || {
         let socket = Socket::new(Domain::for_address(to), Type::DGRAM, None)?;
         match to {
-            SocketAddr::V4(_) => socket.set_ttl_v4(MARKER_TTL)?,
-            SocketAddr::V6(_) => socket.set_unicast_hops_v6(MARKER_TTL)?,
+            SocketAddr::V4(_) => socket.set_ttl_v4(ttl)?,
+            SocketAddr::V6(_) => socket.set_unicast_hops_v6(ttl)?,
         }
         socket.send_to(&[], &to.into())
     };

@@ -256,6 +256,13 @@ impl ControlClient {
             .send_if_modified(|registration| registration.serve(services));
     }
 
+    /// Replaces the served ports at which the application refuses connections.
+    pub fn report_closed_ports(&self, ports: Vec<(ServiceName, u16)>) {
+        self.shared.workload.registration.send_if_modified(|registration| {
+            std::mem::replace(&mut registration.closed_ports, ports) != registration.closed_ports
+        });
+    }
+
     /// Reports the health of a served service. Other services are ignored.
     pub fn report_health(&self, service: &ServiceName, health: Health) {
         self.shared

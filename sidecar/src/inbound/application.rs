@@ -1,11 +1,13 @@
 //! Connections to the local application: its addresses and the source address to use.
 
 mod client_source;
+mod closed_ports;
 mod outside_servers;
 mod socket;
 mod source_port;
 mod upstream;
 
+use closed_ports::ClosedApplicationPorts;
 use crate::config::{ServeSpec, SidecarConfig};
 use arc_swap::ArcSwap;
 use causeway_capture::INBOUND_PORT;
@@ -49,6 +51,7 @@ pub(crate) struct AppConnector {
     backends: Arc<ArcSwap<OutsideBackends>>,
     /// Pooled HTTP connections.
     pool: AppConnectionPool<AppPoolKey>,
+    pub(crate) closed_ports: ClosedApplicationPorts,
 }
 
 /// Why there is no connection to the application.
@@ -80,7 +83,7 @@ impl AppConnector {
             client_source: Arc::new(ClientSourceDialer::new(config.capture.vip_range)),
             upstreams: Arc::default(),
             backends: Arc::default(),
-            pool: AppConnectionPool::default(),
+            pool: AppConnectionPool::default(), closed_ports: ClosedApplicationPorts::default(),
         };
         app.set_served(config, &config.serve);
         app

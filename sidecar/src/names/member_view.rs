@@ -27,6 +27,8 @@ impl MemberFilter {
             return view.offers.iter().all(|offer| !offer.listing.is_pending).then_some(narrowed);
         };
         if let Some(offer) = view.offers.iter().find(|offer| offer.cluster.id == *cluster) {
+            // they may have opened if the member is not listed
+            member.closed_ports.clear();
             match offer.listing.members.iter().find(|listed| listed.host == member.host) {
                 Some(listed) => member.clone_from(listed),
                 None if offer.listing.is_pending
@@ -77,7 +79,7 @@ mod tests {
 
     #[test]
     fn only_a_gateway_with_the_inventory_can_remove_a_pod() {
-        let pod = MemberView {
+        let pod = MemberView { closed_ports: Vec::new(),
             host: "db-0".parse().unwrap(),
             is_pod: true,
             is_published: true,

@@ -1,5 +1,6 @@
 //! Adapts the control plane client for the data path.
 
+use super::closed_sockets::ClosedSocketFilter;
 use crate::config::{SidecarConfig, services};
 use crate::inbound::SilenceHold;
 use crate::names::ServiceWatch;
@@ -26,6 +27,7 @@ use tokio_util::sync::CancellationToken;
 pub(super) struct ControlDiscovery {
     control: ControlClient,
     pub(super) own_ips: Vec<IpAddr>,
+    pub(super) closed_sockets: Option<ClosedSocketFilter>,
     /// The services in which its configuration gives it a name.
     member_of: Vec<ServiceName>,
     placement: watch::Receiver<PlacementStatus>,
@@ -34,8 +36,8 @@ pub(super) struct ControlDiscovery {
 }
 
 impl ControlDiscovery {
-    pub(super) fn new(control: ControlClient, config: &SidecarConfig) -> Self {
-        Self {
+    pub(super) fn new(control: ControlClient, config: &SidecarConfig, closed_sockets: Option<ClosedSocketFilter>) -> Self {
+        Self { closed_sockets,
             own_ips: own_addresses(config.overlay, &[]).iter().map(SocketAddr::ip).collect(),
             member_of: config.member.iter().flat_map(|_| config.services().into_keys()).collect(),
             placement: control.addresses().placement(),

@@ -1,5 +1,6 @@
 //! Assembles the inbound and outbound proxies on the first worker.
 
+use super::closed_sockets::ClosedSocketFilter;
 use super::capture::CaptureServices;
 use super::control::{ControlDiscovery, policy, refresh_after_silences};
 use super::ingress::BoundIngress;
@@ -44,6 +45,7 @@ pub(super) struct DataPathBuilder<'a> {
     /// The drain for inbound traffic.
     pub(super) drain: &'a Drain,
     pub(super) udp_ports: Option<causeway_capture::ClosedUdpPorts>,
+    pub(super) closed_sockets: Option<ClosedSocketFilter>,
     pub(super) plaintext: &'a PlaintextProxy,
     /// Ports that refused connections at startup.
     pub(super) refusing: &'a RefusingPorts,
@@ -64,10 +66,11 @@ impl DataPathBuilder<'_> {
         capture: CaptureServices,
         all: &Metrics,
     ) -> (InboundQuiescence, Arc<FlowProxy>) {
-        let discovery = Arc::new(ControlDiscovery::new(self.control.clone(), self.config));
+        let discovery = Arc::new(ControlDiscovery::new(self.control.clone(), self.config, self.closed_sockets.clone()));
         let membership = Arc::new(self.membership(&discovery));
         self.tasks.spawn_critical("trust", membership.trust.clone().run(self.tasks.token()));
         let app = AppConnector::new(self.config);
+self.exchange_closed_ports(&app);
         let checked = self.check_health(&app, all);
         let spare = SpareWindows::new(&self.config.transport);
         all.registry(|registry| spare.bulk.register(registry));
@@ -169,6 +172,19 @@ impl DataPathBuilder<'_> {
         let run = follower.run(self.readiness.block("the listeners from the controller"));
         self.tasks
             .spawn("assigned ingress", self.tasks.token().run_until_cancelled_owned(run).map(drop));
+    }
+
+    fn exchange_closed_ports(&self, app: &AppConnector) {
+        if self.config.instance.is_some() || self.config.member.is_some() {
+            let report = app.closed_ports.clone().report(self.control.clone());
+            let report = self.tasks.token().run_until_cancelled_owned(report);
+            self.tasks.spawn("own closed ports", report.map(drop));
+        }
+        if let Some(filter) = self.closed_sockets.clone() {
+            let follow = filter.follow_pods(self.control.clone());
+            let follow = self.tasks.token().run_until_cancelled_owned(follow);
+            self.tasks.spawn("closed ports of pods", follow.map(drop));
+        }
     }
 
     fn check_health(&self, app: &AppConnector, all: &Metrics) -> HealthMetrics {

@@ -31,6 +31,13 @@ impl ServiceDirectory for ControlDiscovery {
         SubscribedService { view, guard: Box::new(subscription) }
     }
 
+    fn with_address(&self, name: &VipName, vip: Vip, to: SubscribedService) -> SubscribedService {
+        let filter = self.closed_sockets.as_ref().filter(|_| name.is_member());
+        let Some(filter) = filter else { return to };
+        let closed = filter.follow_member(vip, to.view.clone());
+        SubscribedService { view: to.view, guard: Box::new((to.guard, closed)) }
+    }
+
     fn has_clusterset_addresses(&self) -> bool {
         *self.control().defaults().borrow() >= Defaults::V0_3
     }

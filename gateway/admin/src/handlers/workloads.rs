@@ -59,7 +59,7 @@ mod tests {
             older_keys: Box::default(),
             seq: 1,
             attached: true,
-            member: None,
+            member: None, closed_ports: Default::default(), instance: None,
         };
         let workload = workload_to_api(&row, &[NodeId(1)]);
         assert_eq!(

@@ -37,7 +37,11 @@ impl SidecarSession<'_> {
         self.feed.follow(ChangeTopic::Inventory, [()]);
         let messages =
             PlatformView::read(&self.state.services, instance, &self.sidecar.identity, |view| {
-                self.addresses.updates(view, change, checks_all)
+                let mut messages = self.addresses.updates(view, change, checks_all);
+                if self.sidecar.protocol >= MEMBER_NAMES {
+                    messages.extend(self.addresses.socket_changes(view));
+                }
+                messages
             });
         self.feed.follow(ChangeTopic::Inventory, self.addresses.needs_all_changes().then_some(()));
         let Some(messages) = messages else { return Ok(()) };

@@ -2,6 +2,9 @@
 //!
 //! The inventory stays in use while the controller is unresponsive.
 
+mod closed_sockets;
+
+use closed_sockets::ClosedSocketTable;
 use super::assignments::AssignmentTable;
 use super::ingresses::IngressTable;
 use super::name_scope::may_fail_over;
@@ -9,7 +12,7 @@ use super::{ChangeFeed, ClusterReplica, LinkTable, LiveWorkloads, StateChange};
 use causeway_inventory::{
     Inventory, InventoryChange, MeshOffers, NamedInstance, WorkloadAddresses,
 };
-use causeway_model::ServiceName;
+use causeway_model::{InstanceDigest, ServiceName, WorkloadId};
 use causeway_model::inventory::InventoryUpdate;
 use causeway_presence::{PresenceEvent, PresenceTracker, WorkloadRow};
 use causeway_wire::control::Assigned;
@@ -31,6 +34,7 @@ pub struct PlatformState {
     /// What the platform reports.
     pub inventory: Inventory,
     pub(super) workloads: WorkloadAddresses,
+    pub(super) closed: ClosedSocketTable,
 }
 
 impl PlatformState {
@@ -42,8 +46,20 @@ impl PlatformState {
     ) -> Option<&'a Arc<WorkloadRow>> {
         let claims = instance.platform.addresses.iter().flat_map(|ip| self.workloads.at(*ip));
         let rows = claims.filter_map(|workload| Some(presence.get(*workload)?.row));
-        rows.filter(|row| row.identity == instance.identity).max_by_key(|row| row.attached)
+        rows.filter(|row| runs_in(row, instance)).max_by_key(|row| row.attached)
     }
+
+    /// Reads the closed ports of `workloads` again. Returns whether any has changed.
+    fn update_closed(&mut self, presence: &PresenceTracker, workloads: &[WorkloadId]) -> bool {
+        let rows = workloads.iter().map(|id| (*id, presence.get(*id).map(|one| &**one.row)));
+        self.closed.update(&self.inventory, rows)
+    }
+}
+
+/// Replicas share an identity, and may swap their addresses before the platform reports that.
+fn runs_in(row: &WorkloadRow, instance: &NamedInstance) -> bool {
+    row.identity == instance.identity
+        && row.instance.is_none_or(|digest| digest == InstanceDigest::of(&instance.name))
 }
 
 /// What the platform's controller has sent.
@@ -110,7 +126,10 @@ impl PlatformMirror {
             for present in live.presence.workloads() {
                 workloads.set(present.row.workload, present.row.addresses().collect());
             }
-            PlatformState { inventory, workloads }
+            let mut closed = ClosedSocketTable::default();
+            let rows = live.presence.workloads().map(|one| (one.row.workload, Some(&**one.row)));
+            closed.update(&inventory, rows);
+            PlatformState { inventory, workloads, closed }
         });
         let names = table.platform.as_ref().map(|platform| platform.inventory.service_names());
         drop((table, live));
@@ -133,12 +152,16 @@ impl PlatformMirror {
     pub fn update(&self, changes: InventoryUpdate, reassigned: &[String]) {
         let mut services: BTreeSet<ServiceName> = changes.services.keys().cloned().collect();
         let live = self.workloads.read();
-        self.edit(|PlatformState { inventory, .. }, assignments| {
+        self.edit(|platform, assignments| {
+            let PlatformState { inventory, workloads, .. } = platform;
             let assigned = changes.instances.keys().flat_map(|one| assignments.last_services(one));
             services.extend(assigned.map(|service| service.name.clone()));
             let mut change = inventory.apply(changes, self.offers(&live.presence, assignments));
             let reassigned = reassigned.iter().filter_map(|name| inventory.instance(name));
             change.addresses.extend(reassigned.flat_map(|one| inventory.addresses_of(one)));
+            let affected: Vec<_> =
+                change.addresses.iter().flat_map(|ip| workloads.at(*ip)).copied().collect();
+            change.has_closed_sockets = platform.update_closed(&live.presence, &affected);
             change
         });
         drop(live);
@@ -159,17 +182,21 @@ impl PlatformMirror {
         events: &[PresenceEvent],
     ) {
         use PresenceEvent::{Changed, Gone, Up};
-        self.edit(|PlatformState { inventory, workloads }, _| {
+        self.edit(|platform, _| {
+            let PlatformState { inventory, workloads, .. } = platform;
+            let mut changed = Vec::new();
             let mut addresses = BTreeSet::new();
             for event in events {
                 let (Up(workload) | Changed(workload) | Gone(workload)) = *event else { continue };
+changed.push(workload);
                 let present = presence.get(workload);
                 let claimed = present.iter().flat_map(|present| present.row.addresses());
                 let affected = workloads.set(workload, claimed.collect()).into_iter();
                 let instances = affected.flat_map(|ip| inventory.instances_at(ip));
                 addresses.extend(instances.flat_map(|one| inventory.addresses_of(one)));
             }
-            InventoryChange { addresses, ..InventoryChange::default() }
+let has_closed_sockets = platform.update_closed(presence, &changed);
+            InventoryChange { addresses, has_closed_sockets, ..InventoryChange::default() }
         });
     }
 

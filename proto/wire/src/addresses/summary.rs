@@ -1,6 +1,7 @@
 //! An exact, compact record of which addresses are in the mesh: four bits per address, in blocks
 //! of 64 neighbors.
 
+use causeway_model::Since;
 use crate::codec::at_most;
 use causeway_model::inventory::MAX_ADDRESSES;
 use ipnet::IpNet;
@@ -68,6 +69,12 @@ pub struct SummaryUpdate {
     /// In the first message, the networks from which services get their addresses.
     #[serde(deserialize_with = "at_most::<_, _, MAX_ADDRESSES>")]
     pub service_networks: Vec<IpNet>,
+    /// Ports of instances that have begun to refuse connections.
+    #[serde(with = "Since::<5>")]
+    pub closed_sockets: Vec<SocketAddr>,
+    /// Those that no longer do.
+    #[serde(with = "Since::<5>")]
+    pub opened_sockets: Vec<SocketAddr>,
 }
 
 /// The flags of all addresses.

@@ -47,6 +47,7 @@ pub struct AddressCache {
     services: Arc<ServiceCache>,
     summaries: watch::Sender<GatewaySummaries>,
     closed: watch::Sender<BTreeSet<IpAddr>>,
+    closed_sockets: watch::Sender<Option<BTreeSet<SocketAddr>>>,
     queries: Mutex<AddressQueries>,
     /// Signals that the set of queries changed.
     queries_changed: watch::Sender<()>,
@@ -66,7 +67,7 @@ impl AddressCache {
             services,
             summaries: watch::Sender::default(),
             closed: watch::Sender::default(),
-            queries: Mutex::default(),
+closed_sockets: watch::Sender::default(), queries: Mutex::default(),
             queries_changed: watch::Sender::default(),
             placement,
             balancing: watch::Sender::default(),
@@ -139,6 +140,17 @@ impl AddressCache {
         self.closed.subscribe()
     }
 
+    /// The ports of instances at which connections are refused. `None` without gateways.
+    pub fn closed_sockets(&self) -> watch::Receiver<Option<BTreeSet<SocketAddr>>> {
+        self.closed_sockets.subscribe()
+    }
+
+    fn publish_closed(&self) {
+        let summaries = self.summaries.borrow();
+        send_if_changed(&self.closed, summaries.closed());
+        send_if_changed(&self.closed_sockets, summaries.closed_sockets());
+    }
+
     /// What the platform says about this workload.
     pub fn placement(&self) -> watch::Receiver<PlacementStatus> {
         let mut placement = self.placement.clone();
@@ -161,12 +173,12 @@ impl AddressCache {
     }
 
     pub(super) fn on_session_opened(&self, node: NodeId, protocol: u16) {
-        self.summaries.send_modify(|all| all.open(node, protocol >= ADDRESSES));
+        self.summaries.send_modify(|all| all.open(node, protocol >= ADDRESSES));self.publish_closed();
     }
 
     pub(super) fn on_session_closed(&self, node: NodeId, now: Instant) {
         self.summaries.send_modify(|all| all.close(node));
-        send_if_changed(&self.closed, self.summaries.borrow().closed());
+        self.publish_closed();
         self.queries.lock().remove_gateway(node, now, &self.services);
     }
 
@@ -179,7 +191,7 @@ impl AddressCache {
     pub(super) fn update_summary(&self, node: NodeId, update: SummaryUpdate) -> bool {
         let mut is_valid = false;
         self.summaries.send_modify(|all| is_valid = all.apply(node, update));
-        send_if_changed(&self.closed, self.summaries.borrow().closed());
+        self.publish_closed();
         is_valid
     }
 

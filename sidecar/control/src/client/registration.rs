@@ -9,6 +9,7 @@ pub(super) struct LocalRegistration {
     services: Vec<ServedService>,
     /// Those that it has served before, the latest first.
     pub(super) former: Vec<ServiceName>,
+    pub(super) closed_ports: Vec<(ServiceName, u16)>,
     draining: bool,
 }
 
@@ -25,7 +26,7 @@ pub(super) enum RegistrationUpdate {
 
 impl LocalRegistration {
     pub(super) fn new(services: Vec<ServedService>) -> Self {
-        Self { services, former: Vec::new(), draining: false }
+        Self { services, former: Vec::new(), closed_ports: Vec::new(), draining: false }
     }
 
     /// The services with their effective health.
@@ -64,7 +65,7 @@ impl LocalRegistration {
             now.name == then.name && now.ports == then.ports
         };
         let served = (&self.services, &before.services);
-        if self.draining != before.draining
+        if self.draining != before.draining || self.closed_ports != before.closed_ports
             || served.0.len() != served.1.len()
             || !served.0.iter().zip(served.1).all(same)
         {

@@ -31,7 +31,7 @@ impl LocalWorkload {
         let config = &joined.config;
         let template = Register {
             request: 0,
-            former: Vec::new(),
+            former: Vec::new(), closed_ports: Vec::new(),
             services: Vec::new(),
             locality: config.locality.clone(),
             weight: config.weight.clamp(1, 1000),
@@ -65,7 +65,7 @@ impl LocalWorkload {
         Register {
             request,
             services: registration.services(),
-            former: registration.former.clone(),
+            former: registration.former.clone(), closed_ports: registration.closed_ports.clone(),
             locality: self.known_locality(),
             ..self.template.clone()
         }

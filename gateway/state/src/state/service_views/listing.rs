@@ -84,9 +84,11 @@ impl ListingSources<'_> {
             claims.clear();
         }
         claims.sort_by_key(|(health, row)| (*health == Health::Healthy, row.workload));
+        let closed_ports = claims.last().map(|(_, row)| row.closed_ports_of(self.name));
+        let closed_ports = closed_ports.unwrap_or_default();
         let endpoint = endpoint_views(self.keys, claims).pop();
         let is_published = endpoint.as_ref().is_some_and(|one| one.health == Health::Healthy);
-        MemberView { host: host.clone(), is_pod: false, is_published, endpoint }
+        MemberView { host: host.clone(), is_pod: false, is_published, endpoint, closed_ports }
     }
 
     fn pod(&self, host: &Label, pod: &PlatformMember) -> MemberView {
@@ -107,7 +109,7 @@ impl ListingSources<'_> {
         });
         MemberView {
             host: host.clone(),
-            is_pod: true,
+            is_pod: true, closed_ports: row.map(|row| row.closed_ports_of(self.name)).unwrap_or_default(),
             is_published: pod.published
                 && instance.is_some_and(|one| !one.platform.addresses.is_empty()),
             endpoint: endpoint_views(self.keys, endpoint.into_iter().collect()).pop(),

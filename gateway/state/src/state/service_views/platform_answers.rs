@@ -1,5 +1,6 @@
 //! Answers a sidecar's questions about addresses.
 
+use std::collections::BTreeSet;
 use super::{ServiceViews, endpoint_views};
 use crate::state::ClusterReplica;
 use crate::state::assignments::AssignmentTable;
@@ -57,6 +58,11 @@ impl PlatformView<'_> {
     /// Which addresses are in the mesh.
     pub fn summary(&self) -> &AddressSummary {
         self.platform.inventory.summary()
+    }
+
+    /// The ports of instances at which connections are refused.
+    pub fn closed_sockets(&self) -> &Arc<BTreeSet<SocketAddr>> {
+        &self.platform.closed.all
     }
 
     /// What the platform says about the sidecar's instance, if it knows it.

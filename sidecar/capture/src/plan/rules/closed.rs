@@ -2,7 +2,7 @@
 
 use super::inbound::exempt_sources;
 use super::{NftChain, NftFeature, SYN_ONLY, not_sidecar};
-use crate::closed_set::{ADD_ADDRESS, ADD_PORT, DELETE_ADDRESS, DELETE_PORT, MARKER_TTL};
+use crate::closed_set::{ADD_SOCKET_TTL, DELETE_SOCKET_TTL, ADD_ADDRESS, ADD_PORT, DELETE_ADDRESS, DELETE_PORT, MARKER_TTL};
 use crate::config::RedirectConfig;
 
 /// Elements never expire, but the kernel frees deleted ones only in sets with `timeout`.
@@ -18,6 +18,12 @@ pub(super) fn feature(redirect: &RedirectConfig) -> NftFeature {
         chain.rule(
             format!("closed {family} addresses"),
             format!("{SYN_ONLY} {ip} daddr @closed_{family} {others} reject with tcp reset"),
+        );
+        let set = format!("closed_{family}_ports");
+        chain.sets.push(format!("{set} {{ type {family}_addr . inet_service; {SET_OPTIONS} }}"));
+        chain.rule(
+            format!("closed {family} ports"),
+            format!("{SYN_ONLY} {ip} daddr . tcp dport @{set} {others} reject with tcp reset"),
         );
     }
     chain.rule("markers are the sidecar's", format!("{others} return"));
@@ -42,6 +48,14 @@ pub(super) fn feature(redirect: &RedirectConfig) -> NftFeature {
             format!("{family} markers"),
             format!("{marker} {{ {ADD_PORT}, {DELETE_PORT} }} drop"),
         );
+        for (action, value) in [("add", ADD_SOCKET_TTL), ("delete", DELETE_SOCKET_TTL)] {
+            let marker = format!("{ip} {ttl} {value} meta l4proto udp");
+            chain.rule(
+                format!("{action} a closed {family} port"),
+                format!("{marker} {action} @closed_{family}_ports {{ {ip} daddr . udp dport }}"),
+            );
+            chain.rule(format!("{family} markers to {action} ports"), format!("{marker} drop"));
+        }
     }
     NftFeature {
         chains: vec![chain, udp_ports(redirect)],

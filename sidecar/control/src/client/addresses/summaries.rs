@@ -2,7 +2,7 @@
 
 use super::gateway_values::GatewayValues;
 use causeway_model::NodeId;
-use causeway_wire::addresses::{AddressListing, AddressSummary, SummaryUpdate};
+use causeway_wire::addresses::{AddressListing, AddressSummary, MAX_CLOSED_SOCKETS, SummaryUpdate};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
@@ -26,15 +26,17 @@ pub(super) struct GatewaySummaries {
     support: GatewayValues<bool>,
     complete: GatewayValues<AddressSummary>,
     partial: BTreeMap<NodeId, AddressSummary>,
+    /// An entry for each connected gateway.
+    closed_sockets: BTreeMap<NodeId, BTreeSet<SocketAddr>>,
 }
 
 impl GatewaySummaries {
     pub(super) fn open(&mut self, node: NodeId, is_supported: bool) {
-        self.support.insert(node, is_supported);
+        self.support.insert(node, is_supported);self.closed_sockets.insert(node, BTreeSet::new());
     }
 
     pub(super) fn close(&mut self, node: NodeId) {
-        self.support.remove(node);
+        self.support.remove(node);self.closed_sockets.remove(&node);
         self.complete.remove(node);
         self.partial.remove(&node);
     }
@@ -45,6 +47,13 @@ impl GatewaySummaries {
 
     /// Returns whether `update` was valid.
     pub(super) fn apply(&mut self, node: NodeId, update: SummaryUpdate) -> bool {
+        if let Some(closed) = self.closed_sockets.get_mut(&node) {
+            for socket in &update.opened_sockets {
+                closed.remove(socket);
+            }
+            let room = MAX_CLOSED_SOCKETS - closed.len();
+            closed.extend(update.closed_sockets.iter().take(room));
+        }
         if update.is_first {
             self.partial.insert(node, AddressSummary::default());
         }
@@ -87,6 +96,11 @@ impl GatewaySummaries {
         let live = self.latest();
         let everywhere = |ip: &IpAddr| self.complete.values().all(|one| one.flags(*ip).closed);
         live.into_iter().flat_map(AddressSummary::closed).filter(everywhere).collect()
+    }
+
+    /// Those that all gateways report; `None` without gateways.
+    pub(super) fn closed_sockets(&self) -> Option<BTreeSet<SocketAddr>> {
+        self.closed_sockets.values().cloned().reduce(|all, more| &all & &more)
     }
 
     pub(super) fn latest(&self) -> Option<&AddressSummary> {

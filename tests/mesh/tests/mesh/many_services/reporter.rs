@@ -111,7 +111,7 @@ fn registration(services: Vec<ServiceName>) -> Register {
         weight: 100,
         overlay: Vec::new(),
         former: Vec::new(),
-        member: None,
+        member: None, closed_ports: Default::default(),
     }
 }
 
