@@ -1,19 +1,19 @@
 //! The memory of this process: its limit, and returning what it has freed.
 
 mod allocator;
-mod cgroup;
 mod call_growth;
+mod cgroup;
 mod pressure;
 mod read_pacer;
 
 pub use allocator::{fix_thresholds, trim};
-pub use cgroup::limit;
 pub use call_growth::{CallMemoryGuard, count_call};
-pub use read_pacer::ReadPacer;
-pub use pressure::{wait_for_request_room,
+pub use cgroup::limit;
+pub use pressure::{
     expects_exhaustion, has_room_for, is_at_hard_limit, is_critical, is_exhausted, is_full,
-    is_short, wait_for_room, warn_waiting,
+    is_short, wait_for_request_room, wait_for_room, warn_waiting,
 };
+pub use read_pacer::ReadPacer;
 
 use crate::clock::next_tick;
 use std::convert::Infallible;

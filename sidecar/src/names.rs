@@ -316,7 +316,7 @@ impl NameTable {
         let excess = remembered.len().saturating_sub(capacity);
         for (name, vip) in remembered.into_iter().skip(excess) {
             let subscribed = self.directory.subscribe(&name);
-let subscribed = self.directory.with_address(&name, vip, subscribed);
+            let subscribed = self.directory.with_address(&name, vip, subscribed);
             let name = ActiveName::new(name, vip, subscribed);
             let (name, _) = self.table.write().add(name);
             if let Some(observer) = self.observer.get() {
@@ -364,7 +364,10 @@ let subscribed = self.directory.with_address(&name, vip, subscribed);
             ))
         };
         match result.map_err(slow)?.map_err(lookup_error) {
-            Ok(vip) => { let subscribed = self.directory.with_address(name, vip, subscribed); Ok(Ok(ActiveName::new(name.clone(), vip, subscribed))) }
+            Ok(vip) => {
+                let subscribed = self.directory.with_address(name, vip, subscribed);
+                Ok(Ok(ActiveName::new(name.clone(), vip, subscribed)))
+            }
             Err(MeshNameError::Unknown) => Ok(Err(MissingNamePart::Vip)),
             Err(error) => Err(error),
         }

@@ -205,7 +205,8 @@ async fn start(
     );
 
     let data_path = DataPathBuilder {
-        udp_ports, closed_sockets,
+        udp_ports,
+        closed_sockets,
         config: &config,
         overlay: &overlay,
         endpoint: &endpoint,

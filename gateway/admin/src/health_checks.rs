@@ -497,7 +497,9 @@ mod tests {
             older_keys: Box::default(),
             seq: 0,
             attached: true,
-            member: None, closed_ports: Default::default(), instance: None,
+            member: None,
+            closed_ports: Default::default(),
+            instance: None,
         }
     }
 

@@ -2,7 +2,9 @@
 
 use causeway_gateway_state::PlatformView;
 use causeway_inventory::InventoryChange;
-use causeway_wire::addresses::{AddressAnswer, AddressIs, AddressQuery, Placement, SummaryUpdate, WatchAddresses};
+use causeway_wire::addresses::{
+    AddressAnswer, AddressIs, AddressQuery, Placement, SummaryUpdate, WatchAddresses,
+};
 use causeway_wire::control::ToSidecar;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};

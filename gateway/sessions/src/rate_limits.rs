@@ -175,7 +175,8 @@ mod tests {
             weight: 1,
             overlay: Vec::new(),
             former: Vec::new(),
-            member: None, closed_ports: Default::default(),
+            member: None,
+            closed_ports: Default::default(),
         }
         .into()
     }

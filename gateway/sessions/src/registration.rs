@@ -5,7 +5,9 @@ use causeway_catalog::{Catalog, DeclarePorts};
 use causeway_gateway_state::{
     ClusterReplica, LiveWorkloads, RequestError, min_enforcing_version, protocol_mismatch,
 };
-use causeway_model::{Defaults, InstanceDigest, MAX_CLOSED_PORTS, ReasonCode, ServiceName, SpiffeRole};
+use causeway_model::{
+    Defaults, InstanceDigest, MAX_CLOSED_PORTS, ReasonCode, ServiceName, SpiffeRole,
+};
 use causeway_presence::{WorkloadRow, WorkloadService};
 use causeway_wire::control::{Advice, MAX_SERVED, Register, ServedService};
 use std::collections::BTreeSet;
@@ -76,9 +78,12 @@ pub(crate) async fn register(
         .collect();
     // Otherwise a gateway may still be rolled back to a release that cannot read these fields.
     let has_new_fields = catalog.defaults() >= Defaults::V0_3;
-    let closed_ports = register.closed_ports.iter().take(MAX_CLOSED_PORTS).filter(|(name, port)| {
-        has_new_fields && *port != 0 && register.services.iter().any(|served| served.name == *name)
-    });
+    let closed_ports =
+        register.closed_ports.iter().take(MAX_CLOSED_PORTS).filter(|(name, port)| {
+            has_new_fields
+                && *port != 0
+                && register.services.iter().any(|served| served.name == *name)
+        });
     let row = WorkloadRow {
         workload: sidecar.workload,
         identity: sidecar.identity.clone(),
@@ -91,7 +96,9 @@ pub(crate) async fn register(
         older_keys: sidecar.svid_keys.iter().skip(1).copied().collect(),
         seq: 0,
         attached: true,
-        member: register.member.clone(), closed_ports: closed_ports.cloned().collect(), instance: instance.filter(|_| has_new_fields).map(InstanceDigest::of),
+        member: register.member.clone(),
+        closed_ports: closed_ports.cloned().collect(),
+        instance: instance.filter(|_| has_new_fields).map(InstanceDigest::of),
     };
     tracing::debug!(services = row.services.len(), weight = row.weight, "registering");
     Ok(workloads.attach(row)?)

@@ -369,7 +369,8 @@ impl<'h> SidecarSession<'h> {
             &self.state.workloads,
             &self.sidecar,
             &request,
-self.assignment.instance.as_deref(),        )
+            self.assignment.instance.as_deref(),
+        )
         .await;
         if let Err(error) = registered {
             let refused = error.into_refusal(request.request);

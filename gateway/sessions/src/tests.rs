@@ -103,7 +103,8 @@ fn register(request: u32) -> Register {
         weight: 1,
         overlay: Vec::new(),
         former: Vec::new(),
-        member: None, closed_ports: Default::default(),
+        member: None,
+        closed_ports: Default::default(),
     }
 }
 

@@ -2,10 +2,10 @@
 
 use crate::cid::Cid;
 use crate::codec::at_most;
-use causeway_model::{MAX_CLOSED_PORTS, 
-    ClusterFacts, ClusterId, Epoch, EvacuatedShares, Health, Label, Locality, MAX_MEMBERS,
-    MaybeKnown, PortKey, PortSet, ReasonCode, Revision, Revocation, RouteName, ServiceAddressing,
-    ServiceHandle, ServiceName, Since, SpiffeId, TrustDomain, WorkloadId,
+use causeway_model::{
+    ClusterFacts, ClusterId, Epoch, EvacuatedShares, Health, Label, Locality, MAX_CLOSED_PORTS,
+    MAX_MEMBERS, MaybeKnown, PortKey, PortSet, ReasonCode, Revision, Revocation, RouteName,
+    ServiceAddressing, ServiceHandle, ServiceName, Since, SpiffeId, TrustDomain, WorkloadId,
 };
 use serde::{Deserialize, Serialize};
 use std::sync::OnceLock;

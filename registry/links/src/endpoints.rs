@@ -69,8 +69,8 @@ impl EndpointCache {
             && accepted.listing.knows_less_than(&cached.listing)
         {
             accepted.listing.clone_from(&cached.listing);
-// nobody would report that they open
-accepted.listing.members.iter_mut().for_each(|member| member.closed_ports.clear());
+            // nobody would report that they open
+            accepted.listing.members.iter_mut().for_each(|member| member.closed_ports.clear());
         }
         let change = EndpointChange {
             changed: self.cached.get(&frame.handle) != Some(&accepted),

@@ -1,7 +1,8 @@
 //! A workload's row, its limits and the errors for exceeding them.
 
-use causeway_model::{InstanceDigest, 
-    Health, Label, Locality, PortSet, ReasonCode, ServiceName, Since, SpiffeId, WorkloadId,
+use causeway_model::{
+    Health, InstanceDigest, Label, Locality, PortSet, ReasonCode, ServiceName, Since, SpiffeId,
+    WorkloadId,
 };
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, SocketAddr};
@@ -273,7 +274,9 @@ impl WorkloadRow {
             && self.identity == other.identity
             && self.locality == other.locality
             && self.weight == other.weight
-            && self.member == other.member && self.closed_ports == other.closed_ports && self.instance == other.instance
+            && self.member == other.member
+            && self.closed_ports == other.closed_ports
+            && self.instance == other.instance
             && self.overlay == other.overlay
             && self.release == other.release
     }
@@ -303,7 +306,9 @@ pub(crate) mod tests {
             older_keys: Box::default(),
             seq: 0,
             attached: false,
-            member: None, closed_ports: Default::default(), instance: None,
+            member: None,
+            closed_ports: Default::default(),
+            instance: None,
         }
     }
 

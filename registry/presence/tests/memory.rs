@@ -38,7 +38,9 @@ fn row(number: u64) -> WorkloadRow {
         older_keys: Box::default(),
         seq: number,
         attached: true,
-        member: None, closed_ports: Default::default(), instance: None,
+        member: None,
+        closed_ports: Default::default(),
+        instance: None,
     }
 }
 

@@ -78,7 +78,9 @@ fn row(number: u64, weight: u16) -> WorkloadRow {
         older_keys: Box::default(),
         seq: 0,
         attached: true,
-        member: None, closed_ports: Default::default(), instance: None,
+        member: None,
+        closed_ports: Default::default(),
+        instance: None,
     }
 }
 

@@ -142,7 +142,11 @@ fn usage() -> MemoryUsage {
         // after a handover, the old process shares the limit
         measured = measured.max(cgroup::private_bytes().map_or(0, share));
     }
-    let usage = MemoryUsage { measured, call_bytes: call_growth::open_bytes(), expected: measured + share(call_growth::expected_bytes()) };
+    let usage = MemoryUsage {
+        measured,
+        call_bytes: call_growth::open_bytes(),
+        expected: measured + share(call_growth::expected_bytes()),
+    };
     BYTES_SINCE_READING.set(0);
     LAST_READING.set(Some((Instant::now(), usage)));
     usage

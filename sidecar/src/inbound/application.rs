@@ -7,7 +7,6 @@ mod socket;
 mod source_port;
 mod upstream;
 
-use closed_ports::ClosedApplicationPorts;
 use crate::config::{ServeSpec, SidecarConfig};
 use arc_swap::ArcSwap;
 use causeway_capture::INBOUND_PORT;
@@ -15,6 +14,7 @@ use causeway_http::AppConnectionPool;
 use causeway_model::{PortKey, ServiceName, Transport};
 use causeway_wire::CloseCode;
 use client_source::ClientSourceDialer;
+use closed_ports::ClosedApplicationPorts;
 use outside_servers::OutsideServers;
 use rustc_hash::FxHashMap;
 use std::collections::BTreeMap;
@@ -83,7 +83,8 @@ impl AppConnector {
             client_source: Arc::new(ClientSourceDialer::new(config.capture.vip_range)),
             upstreams: Arc::default(),
             backends: Arc::default(),
-            pool: AppConnectionPool::default(), closed_ports: ClosedApplicationPorts::default(),
+            pool: AppConnectionPool::default(),
+            closed_ports: ClosedApplicationPorts::default(),
         };
         app.set_served(config, &config.serve);
         app

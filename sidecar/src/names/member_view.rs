@@ -79,7 +79,8 @@ mod tests {
 
     #[test]
     fn only_a_gateway_with_the_inventory_can_remove_a_pod() {
-        let pod = MemberView { closed_ports: Vec::new(),
+        let pod = MemberView {
+            closed_ports: Vec::new(),
             host: "db-0".parse().unwrap(),
             is_pod: true,
             is_published: true,

@@ -36,8 +36,13 @@ pub(super) struct ControlDiscovery {
 }
 
 impl ControlDiscovery {
-    pub(super) fn new(control: ControlClient, config: &SidecarConfig, closed_sockets: Option<ClosedSocketFilter>) -> Self {
-        Self { closed_sockets,
+    pub(super) fn new(
+        control: ControlClient,
+        config: &SidecarConfig,
+        closed_sockets: Option<ClosedSocketFilter>,
+    ) -> Self {
+        Self {
+            closed_sockets,
             own_ips: own_addresses(config.overlay, &[]).iter().map(SocketAddr::ip).collect(),
             member_of: config.member.iter().flat_map(|_| config.services().into_keys()).collect(),
             placement: control.addresses().placement(),

@@ -1,7 +1,7 @@
 //! Assembles the inbound and outbound proxies on the first worker.
 
-use super::closed_sockets::ClosedSocketFilter;
 use super::capture::CaptureServices;
+use super::closed_sockets::ClosedSocketFilter;
 use super::control::{ControlDiscovery, policy, refresh_after_silences};
 use super::ingress::BoundIngress;
 use super::listeners::ConfiguredListeners;
@@ -66,11 +66,15 @@ impl DataPathBuilder<'_> {
         capture: CaptureServices,
         all: &Metrics,
     ) -> (InboundQuiescence, Arc<FlowProxy>) {
-        let discovery = Arc::new(ControlDiscovery::new(self.control.clone(), self.config, self.closed_sockets.clone()));
+        let discovery = Arc::new(ControlDiscovery::new(
+            self.control.clone(),
+            self.config,
+            self.closed_sockets.clone(),
+        ));
         let membership = Arc::new(self.membership(&discovery));
         self.tasks.spawn_critical("trust", membership.trust.clone().run(self.tasks.token()));
         let app = AppConnector::new(self.config);
-self.exchange_closed_ports(&app);
+        self.exchange_closed_ports(&app);
         let checked = self.check_health(&app, all);
         let spare = SpareWindows::new(&self.config.transport);
         all.registry(|registry| spare.bulk.register(registry));

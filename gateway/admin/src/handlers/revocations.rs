@@ -159,7 +159,9 @@ mod tests {
             older_keys: Box::new([[keys[1]; 32]]),
             seq: 0,
             attached: true,
-            member: None, closed_ports: Default::default(), instance: None,
+            member: None,
+            closed_ports: Default::default(),
+            instance: None,
         };
         // The workload's control connections go to other gateways, but it sends probes to this one.
         // Another workload shares its oldest key.

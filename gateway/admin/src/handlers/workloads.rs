@@ -59,7 +59,9 @@ mod tests {
             older_keys: Box::default(),
             seq: 1,
             attached: true,
-            member: None, closed_ports: Default::default(), instance: None,
+            member: None,
+            closed_ports: Default::default(),
+            instance: None,
         };
         let workload = workload_to_api(&row, &[NodeId(1)]);
         assert_eq!(

@@ -7,7 +7,9 @@ use causeway_catalog::Catalog;
 use causeway_gateway_state::assessments::EvacuationAssessments;
 use causeway_gateway_state::evacuation::adapt_for_older_peer;
 use causeway_gateway_state::throttle::UpdateThrottle;
-use causeway_gateway_state::{ClusterReplica, GatewayState, LinkTable, ServiceViews, policy_digest};
+use causeway_gateway_state::{
+    ClusterReplica, GatewayState, LinkTable, ServiceViews, policy_digest,
+};
 use causeway_model::{ClusterName, Epoch, Revision, ServiceHandle, ServiceName};
 use causeway_wire::codec::to_vec;
 use causeway_wire::link::{Endpoints, LinkMessage};
@@ -18,7 +20,7 @@ use std::time::{Duration, Instant};
 /// Endpoint changes within this time are batched.
 const ENDPOINTS_DELAY: Duration = Duration::from_millis(5);
 /// How often to check whether a service has endpoints again after a restart.
-const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(50);
+pub(super) const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A service that the peer uses.
 #[derive(Default)]

@@ -8,28 +8,26 @@
 //! Only changed services are re-read, so a change costs the same however many services exist. A
 //! full scan runs when the connection opens and after missed changes.
 
-use super::endpoint_updates::EndpointUpdates;
 use super::LinkedGateway;
 use super::close_reason::{LinkCloseReason, check_limit};
+use super::endpoint_updates::{EndpointUpdates, STARTUP_POLL_INTERVAL};
 use super::evacuations;
-use super::outgoing::{OutgoingQueue};
-use causeway_catalog::{Catalog, CatalogEvent, EventReplay};
+use super::outgoing::OutgoingQueue;
+use causeway_catalog::{CatalogEvent, EventReplay};
 use causeway_gateway_state::throttle::UpdateThrottle;
-use causeway_gateway_state::{
-    ClusterReplica, GatewayState, LinkTable, ServiceViews, StateChange, 
-};
+use causeway_gateway_state::{ClusterReplica, GatewayState, LinkTable, ServiceViews, StateChange};
 use causeway_links::path_health::LOSS_TIMEOUT;
 use causeway_links::{
     DIGEST_INTERVAL, DigestAction, ExportCursor, ImportChange, SkippedExport, SnapshotFetch,
 };
-use causeway_model::{ Epoch, NodeId, Revision, ServiceHandle, ServiceName};
+use causeway_model::{Epoch, NodeId, Revision, ServiceHandle, ServiceName};
 use causeway_wire::evacuation::LINK_EVACUATIONS;
 use causeway_wire::link::{
     Endpoints, Exports, ExportsDigest, HaveExports, LinkMessage, UseServices,
 };
 use causeway_wire::telemetry::links::LINK_FORMAT_5;
 use causeway_wire::view::PolicyDigest;
-use std::collections::{ BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
 /// Export changes within this time are batched.
@@ -433,4 +431,3 @@ impl<'h> ExportUpdates<'h> {
         }
     }
 }
-

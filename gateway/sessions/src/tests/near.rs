@@ -40,7 +40,9 @@ fn serve(gateway: &Fixture) {
         older_keys: Box::default(),
         seq: 0,
         attached: true,
-        member: None, closed_ports: Default::default(), instance: None,
+        member: None,
+        closed_ports: Default::default(),
+        instance: None,
     };
     let rows: Vec<WorkloadRow> = (0..ENDPOINTS).map(row).collect();
     let state = gateway.state.clone();

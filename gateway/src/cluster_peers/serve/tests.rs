@@ -204,7 +204,9 @@ async fn tell_row(fixture: &Fixture, client: &Client, workload: u64, heard: u64)
         older_keys: Box::default(),
         seq: 1,
         attached: true,
-        member: None, closed_ports: Default::default(), instance: None,
+        member: None,
+        closed_ports: Default::default(),
+        instance: None,
     };
     let digest = TableDigest::default();
     let rows = vec![Arc::new(row)];

@@ -4,7 +4,6 @@
 
 mod closed_sockets;
 
-use closed_sockets::ClosedSocketTable;
 use super::assignments::AssignmentTable;
 use super::ingresses::IngressTable;
 use super::name_scope::may_fail_over;
@@ -12,10 +11,11 @@ use super::{ChangeFeed, ClusterReplica, LinkTable, LiveWorkloads, StateChange};
 use causeway_inventory::{
     Inventory, InventoryChange, MeshOffers, NamedInstance, WorkloadAddresses,
 };
-use causeway_model::{InstanceDigest, ServiceName, WorkloadId};
 use causeway_model::inventory::InventoryUpdate;
+use causeway_model::{InstanceDigest, ServiceName, WorkloadId};
 use causeway_presence::{PresenceEvent, PresenceTracker, WorkloadRow};
 use causeway_wire::control::Assigned;
+use closed_sockets::ClosedSocketTable;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::ops::Deref;
@@ -188,14 +188,14 @@ impl PlatformMirror {
             let mut addresses = BTreeSet::new();
             for event in events {
                 let (Up(workload) | Changed(workload) | Gone(workload)) = *event else { continue };
-changed.push(workload);
+                changed.push(workload);
                 let present = presence.get(workload);
                 let claimed = present.iter().flat_map(|present| present.row.addresses());
                 let affected = workloads.set(workload, claimed.collect()).into_iter();
                 let instances = affected.flat_map(|ip| inventory.instances_at(ip));
                 addresses.extend(instances.flat_map(|one| inventory.addresses_of(one)));
             }
-let has_closed_sockets = platform.update_closed(presence, &changed);
+            let has_closed_sockets = platform.update_closed(presence, &changed);
             InventoryChange { addresses, has_closed_sockets, ..InventoryChange::default() }
         });
     }

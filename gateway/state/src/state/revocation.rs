@@ -94,7 +94,9 @@ mod tests {
                 older_keys: Box::new([[keys[1]; 32]]),
                 seq: 0,
                 attached: true,
-                member: None, closed_ports: Default::default(), instance: None,
+                member: None,
+                closed_ports: Default::default(),
+                instance: None,
             };
             state.workloads.attach(row).unwrap();
             state

@@ -71,7 +71,7 @@ impl FlowControl {
             let next = deadline.min(now + MIN_PAUSE);
             sleep_until(next).await;
             now = Instant::now();
-if now > next + MIN_PAUSE {
+            if now > next + MIN_PAUSE {
                 self.lock().backlog.on_notice();
             }
         }

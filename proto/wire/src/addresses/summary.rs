@@ -1,8 +1,8 @@
 //! An exact, compact record of which addresses are in the mesh: four bits per address, in blocks
 //! of 64 neighbors.
 
-use causeway_model::Since;
 use crate::codec::at_most;
+use causeway_model::Since;
 use causeway_model::inventory::MAX_ADDRESSES;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};

@@ -84,7 +84,8 @@ fn register() -> Register {
         locality: Some(locality("AD-1")),
         weight: 1000,
         overlay: vec!["192.0.2.1:7000".parse().unwrap(), "[2001:db8::1]:7000".parse().unwrap()],
-        member: None, closed_ports: Default::default(),
+        member: None,
+        closed_ports: Default::default(),
     }
 }
 

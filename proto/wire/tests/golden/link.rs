@@ -72,7 +72,8 @@ pub(crate) fn messages() -> Examples<LinkMessage> {
                     members: vec![MemberView {
                         host: "db-0".parse().unwrap(),
                         is_pod: true,
-                        is_published: false, closed_ports: vec![5432],
+                        is_published: false,
+                        closed_ports: vec![5432],
                         endpoint: None,
                     }],
                 },

@@ -254,7 +254,7 @@ pub(super) fn new_link(context: CommandContext<'_>, c: &EstablishLink) -> LinkRe
         established: context.revision,
         changed: context.revision,
         federated: false,
-        member: None, closed_ports: Default::default(),
+        member: None,
     }
 }
 

@@ -171,7 +171,7 @@ impl Catalog {
                 self.access_changed = context.revision;
                 events.push(CatalogEvent::LinkRemoved(link.peer.name));
             } else {
-                events.push(self.store_member_link(context, LinkRecord { member: None, closed_ports: Default::default(), ..link }));
+                events.push(self.store_member_link(context, LinkRecord { member: None, ..link }));
             }
         }
         events

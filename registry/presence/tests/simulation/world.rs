@@ -487,6 +487,8 @@ fn row(id: WorkloadId) -> WorkloadRow {
         older_keys: Box::default(),
         seq: 0,
         attached: false,
-        member: None, closed_ports: Default::default(), instance: None,
+        member: None,
+        closed_ports: Default::default(),
+        instance: None,
     }
 }

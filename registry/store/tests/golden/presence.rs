@@ -78,7 +78,9 @@ fn row(seq: u64) -> WorkloadRow {
         older_keys: Box::new([[6; 32]]),
         seq,
         attached: true,
-        member: None, closed_ports: Default::default(), instance: None,
+        member: None,
+        closed_ports: Default::default(),
+        instance: None,
     }
 }
 

@@ -67,7 +67,8 @@ impl AddressCache {
             services,
             summaries: watch::Sender::default(),
             closed: watch::Sender::default(),
-closed_sockets: watch::Sender::default(), queries: Mutex::default(),
+            closed_sockets: watch::Sender::default(),
+            queries: Mutex::default(),
             queries_changed: watch::Sender::default(),
             placement,
             balancing: watch::Sender::default(),
@@ -173,7 +174,8 @@ closed_sockets: watch::Sender::default(), queries: Mutex::default(),
     }
 
     pub(super) fn on_session_opened(&self, node: NodeId, protocol: u16) {
-        self.summaries.send_modify(|all| all.open(node, protocol >= ADDRESSES));self.publish_closed();
+        self.summaries.send_modify(|all| all.open(node, protocol >= ADDRESSES));
+        self.publish_closed();
     }
 
     pub(super) fn on_session_closed(&self, node: NodeId, now: Instant) {

@@ -65,7 +65,8 @@ impl LocalRegistration {
             now.name == then.name && now.ports == then.ports
         };
         let served = (&self.services, &before.services);
-        if self.draining != before.draining || self.closed_ports != before.closed_ports
+        if self.draining != before.draining
+            || self.closed_ports != before.closed_ports
             || served.0.len() != served.1.len()
             || !served.0.iter().zip(served.1).all(same)
         {

@@ -31,7 +31,8 @@ impl LocalWorkload {
         let config = &joined.config;
         let template = Register {
             request: 0,
-            former: Vec::new(), closed_ports: Vec::new(),
+            former: Vec::new(),
+            closed_ports: Vec::new(),
             services: Vec::new(),
             locality: config.locality.clone(),
             weight: config.weight.clamp(1, 1000),
@@ -65,7 +66,8 @@ impl LocalWorkload {
         Register {
             request,
             services: registration.services(),
-            former: registration.former.clone(), closed_ports: registration.closed_ports.clone(),
+            former: registration.former.clone(),
+            closed_ports: registration.closed_ports.clone(),
             locality: self.known_locality(),
             ..self.template.clone()
         }

@@ -44,12 +44,19 @@ pub(super) struct Http1Reader {
     /// Whether a message is partly read.
     pub(super) mid_message: bool,
     /// Whether data was read since the last wait.
-    has_read: bool, pacer: ReadPacer,
+    has_read: bool,
+    pacer: ReadPacer,
 }
 
 impl Http1Reader {
     pub(super) fn new(socket: impl Into<Http1Socket>) -> Self {
-        Self { socket: socket.into(), buffer: BytesMut::new(), mid_message: false, has_read: false, pacer: ReadPacer::default() }
+        Self {
+            socket: socket.into(),
+            buffer: BytesMut::new(),
+            mid_message: false,
+            has_read: false,
+            pacer: ReadPacer::default(),
+        }
     }
 
     /// Reads more data. Returns the number of bytes, or 0 at the end.
@@ -58,14 +65,14 @@ impl Http1Reader {
             self.prepare_to_wait();
             return Poll::Pending;
         };
-ReadPacer::on_read(count);
+        ReadPacer::on_read(count);
         self.mid_message |= count > 0;
         self.has_read = true;
         Poll::Ready(Ok(count))
     }
 
     fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
-let most = ready!(self.pacer.poll_turn(cx));
+        let most = ready!(self.pacer.poll_turn(cx));
         if self.mid_message && self.socket.layer.is_none() {
             ready!(self.socket.tcp.poll_read_ready(cx))?;
             self.buffer.reserve(READ_SIZE.min(most));

@@ -1,6 +1,5 @@
 //! Serves an application's HTTP/1.1 requests.
 
-use causeway_runtime::memory;
 use super::reader::{Http1Body, Http1Head, Http1Reader, parse_request};
 use super::writer::{self, Http1WriteError, Http1Writer};
 use super::{BodyFraming, Http1Socket, Http1Tunnel, LINGER, PendingUpgrade};
@@ -11,6 +10,7 @@ use crate::interim::{InterimReceiver, InterimSender, interim_channel};
 use crate::refusal::{HttpRefusal, RefusingHop, WithholdResponse};
 use crate::{AppBody, HEADER_TIMEOUT};
 use bytes::{Bytes, BytesMut};
+use causeway_runtime::memory;
 use http::header::{CONNECTION, CONTENT_LENGTH, EXPECT, UPGRADE};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
 use http_body_util::{BodyExt, Full};

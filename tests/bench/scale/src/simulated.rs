@@ -201,7 +201,8 @@ impl SimulatedSidecar {
                 weight: 100,
                 overlay,
                 former: Vec::new(),
-                member: None, closed_ports: Default::default(),
+                member: None,
+                closed_ports: Default::default(),
             })
             .await?;
         stream.send(Subscribe { services: self.uses.clone() }).await?;

@@ -25,7 +25,9 @@ fn attach(tracker: &mut DeathTracker, now: Instant, id: u64, key: u8, observed: 
         older_keys: Box::default(),
         seq: 0,
         attached: true,
-        member: None, closed_ports: Default::default(), instance: None,
+        member: None,
+        closed_ports: Default::default(),
+        instance: None,
     };
     tracker.handle_present(now, &row);
     assert_eq!(tracker.handle_observation(now, row.workload, observed), None);

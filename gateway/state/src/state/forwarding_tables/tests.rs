@@ -48,7 +48,9 @@ fn row(workload: u64, served: u8, healthy: bool) -> WorkloadRow {
         older_keys: Box::default(),
         seq: 0,
         attached: true,
-        member: None, closed_ports: Default::default(), instance: None,
+        member: None,
+        closed_ports: Default::default(),
+        instance: None,
     }
 }
 

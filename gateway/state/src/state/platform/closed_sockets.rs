@@ -45,9 +45,9 @@ fn closed_sockets(inventory: &Inventory, row: &WorkloadRow) -> Vec<SocketAddr> {
     for (name, port) in row.closed_ports.iter().filter(|_| row.attached) {
         // a headless service has the ports of its instances
         if inventory.service(name).is_some_and(|service| service.addresses.is_empty()) {
-            let own = row.addresses().filter(|ip| {
-                inventory.instances_at(*ip).any(|instance| runs_in(row, instance))
-            });
+            let own = row
+                .addresses()
+                .filter(|ip| inventory.instances_at(*ip).any(|instance| runs_in(row, instance)));
             sockets.extend(own.map(|ip| SocketAddr::new(ip, *port)));
         }
     }

@@ -109,7 +109,8 @@ impl ListingSources<'_> {
         });
         MemberView {
             host: host.clone(),
-            is_pod: true, closed_ports: row.map(|row| row.closed_ports_of(self.name)).unwrap_or_default(),
+            is_pod: true,
+            closed_ports: row.map(|row| row.closed_ports_of(self.name)).unwrap_or_default(),
             is_published: pod.published
                 && instance.is_some_and(|one| !one.platform.addresses.is_empty()),
             endpoint: endpoint_views(self.keys, endpoint.into_iter().collect()).pop(),

@@ -1,6 +1,5 @@
 //! Answers a sidecar's questions about addresses.
 
-use std::collections::BTreeSet;
 use super::{ServiceViews, endpoint_views};
 use crate::state::ClusterReplica;
 use crate::state::assignments::AssignmentTable;
@@ -13,6 +12,7 @@ use causeway_wire::addresses::{
     AddressAnswer, AddressListing, AddressQuery, AddressSummary, InstanceTarget, Placement,
 };
 use causeway_wire::control::{AssignedPort, MAX_SERVED};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;

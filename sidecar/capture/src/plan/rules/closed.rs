@@ -2,7 +2,10 @@
 
 use super::inbound::exempt_sources;
 use super::{NftChain, NftFeature, SYN_ONLY, not_sidecar};
-use crate::closed_set::{ADD_SOCKET_TTL, DELETE_SOCKET_TTL, ADD_ADDRESS, ADD_PORT, DELETE_ADDRESS, DELETE_PORT, MARKER_TTL};
+use crate::closed_set::{
+    ADD_ADDRESS, ADD_PORT, ADD_SOCKET_TTL, DELETE_ADDRESS, DELETE_PORT, DELETE_SOCKET_TTL,
+    MARKER_TTL,
+};
 use crate::config::RedirectConfig;
 
 /// Elements never expire, but the kernel frees deleted ones only in sets with `timeout`.

@@ -32,11 +32,13 @@ pub(super) struct GatewaySummaries {
 
 impl GatewaySummaries {
     pub(super) fn open(&mut self, node: NodeId, is_supported: bool) {
-        self.support.insert(node, is_supported);self.closed_sockets.insert(node, BTreeSet::new());
+        self.support.insert(node, is_supported);
+        self.closed_sockets.insert(node, BTreeSet::new());
     }
 
     pub(super) fn close(&mut self, node: NodeId) {
-        self.support.remove(node);self.closed_sockets.remove(&node);
+        self.support.remove(node);
+        self.closed_sockets.remove(&node);
         self.complete.remove(node);
         self.partial.remove(&node);
     }

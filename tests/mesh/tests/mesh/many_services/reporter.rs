@@ -111,7 +111,8 @@ fn registration(services: Vec<ServiceName>) -> Register {
         weight: 100,
         overlay: Vec::new(),
         former: Vec::new(),
-        member: None, closed_ports: Default::default(),
+        member: None,
+        closed_ports: Default::default(),
     }
 }
 

@@ -69,7 +69,9 @@ impl World {
             older_keys: Box::default(),
             seq: 0,
             attached: false,
-            member: None, closed_ports: Default::default(), instance: None,
+            member: None,
+            closed_ports: Default::default(),
+            instance: None,
         };
         let next_probe = self.now + self.rng.ms(0, 500);
         let keeps = 1 + self.rng.index(2);
