@@ -25,12 +25,12 @@ impl RequestQueue {
         self.0.is_empty()
     }
 
-    /// Returns `call` if it can start now. Otherwise it waits, or is refused at the hard limit.
+    /// Returns `call` if it can start now. Otherwise it waits, but at the hard limit only one may.
     pub(super) fn admit(&mut self, mut call: Http2Call) -> Option<Http2Call> {
         if self.is_empty() && !memory::expects_exhaustion() {
             return Some(call);
         }
-        if memory::is_at_hard_limit() {
+        if !self.is_empty() && memory::is_at_hard_limit() {
             refuse(&mut call);
             return None;
         }
