@@ -89,8 +89,7 @@ impl AddressFeed {
     }
 
     /// The ports of instances that were closed or opened since the last call, if any.
-    pub(crate) fn socket_changes(&mut self, view: &PlatformView<'_>) -> Option<ToSidecar> {
-        let now = view.closed_sockets();
+    pub(crate) fn socket_changes(&mut self, now: &Arc<BTreeSet<SocketAddr>>) -> Option<ToSidecar> {
         let before = std::mem::replace(&mut self.closed_sockets, Arc::clone(now));
         (before != *now).then(|| {
             ToSidecar::from(SummaryUpdate {

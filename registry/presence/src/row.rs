@@ -276,6 +276,7 @@ impl WorkloadRow {
             && self.weight == other.weight
             && self.member == other.member
             && self.closed_ports == other.closed_ports
+            && (self.closed_ports.is_empty() || self.attached == other.attached)
             && self.instance == other.instance
             && self.overlay == other.overlay
             && self.release == other.release

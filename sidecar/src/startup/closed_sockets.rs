@@ -4,6 +4,7 @@
 
 use crate::config::SidecarConfig;
 use crate::names::ServiceWatch;
+use crate::socket_ownership::SocketOwnership;
 use causeway_capture::{CaptureMode, ClosedSockets};
 use causeway_control::ControlClient;
 use causeway_model::{Vip, VipRange};
@@ -11,6 +12,7 @@ use causeway_wire::view::ServiceView;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -19,7 +21,10 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 pub(super) struct ClosedSocketFilter(Arc<Mutex<ClosedSocketSources>>);
 
 struct ClosedSocketSources {
-    kernel: ClosedSockets,
+    /// Set once this process owns the sockets. Two writers would lose each other's entries.
+    kernel: Option<ClosedSockets>,
+    ownership: SocketOwnership,
+    state_dir: PathBuf,
     range: VipRange,
     /// `None` without gateways. Nothing is closed then, because nobody would report an opening.
     pods: Option<BTreeSet<SocketAddr>>,
@@ -30,15 +35,16 @@ struct ClosedSocketSources {
 
 impl ClosedSocketFilter {
     /// Opens what the previous process has closed. `None` without the capture rules for it.
-    pub(super) fn new(config: &SidecarConfig) -> Option<Self> {
+    pub(super) fn new(config: &SidecarConfig, ownership: SocketOwnership) -> Option<Self> {
         if config.capture.capture != CaptureMode::Redirect {
             return None;
         }
-        let kernel = ClosedSockets::open(config.state_dir.as_deref()?)
-            .inspect_err(|error| tracing::debug!(%error, "closed ports will look open"))
-            .ok()?;
+        let state_dir = config.state_dir.clone()?;
+        open_all(&state_dir)?;
         Some(Self(Arc::new(Mutex::new(ClosedSocketSources {
-            kernel,
+            kernel: None,
+            ownership,
+            state_dir,
             range: config.capture.vip_range,
             pods: None,
             members: BTreeMap::new(),
@@ -47,6 +53,11 @@ impl ClosedSocketFilter {
     }
 
     pub(super) async fn follow_pods(self, control: ControlClient) {
+        let ownership = self.0.lock().ownership.clone();
+        if ownership.acquired(&CancellationToken::new()).await {
+            let mut sources = self.0.lock();
+            sources.kernel = open_all(&sources.state_dir);
+        }
         let mut pods = control.addresses().closed_sockets();
         pods.mark_changed();
         while pods.changed().await.is_ok() {
@@ -93,15 +104,24 @@ impl ClosedSocketSources {
     }
 
     fn apply(&mut self) {
+        let Some(kernel) = self.kernel.as_mut().filter(|_| !self.ownership.is_released()) else {
+            return;
+        };
         let wanted = match &self.pods {
             Some(pods) => pods.iter().chain(self.members.values().flatten()).copied().collect(),
             None => BTreeSet::new(),
         };
-        if let Err(error) = self.kernel.set(&wanted) {
+        if let Err(error) = kernel.set(&wanted) {
             tracing::warn!(
                 %error,
                 "cannot update the closed ports in the capture rules: restart the sidecar"
             );
         }
     }
+}
+
+fn open_all(state_dir: &Path) -> Option<ClosedSockets> {
+    ClosedSockets::open(state_dir)
+        .inspect_err(|error| tracing::debug!(%error, "closed ports will look open"))
+        .ok()
 }

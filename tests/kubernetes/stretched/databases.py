@@ -38,7 +38,7 @@ def expect_no_loss(database: str, sites: list[Site]) -> None:
     acknowledged = {key for site in sites for key in site.acknowledged()}
     stored = sites[0].execute("writer", "python", "-B", "/tests/client.py", database).split()
     if lost := acknowledged - set(stored):
-        raise StepFailed(f"{database} has lost {len(lost)} acknowledged writes, such as {min(lost)}")
+        raise StepFailed(f"{database} lost {len(lost)} acknowledged writes, such as {min(lost)}")
     print(f"{database}: all {len(acknowledged)} acknowledged writes are stored")
 
 

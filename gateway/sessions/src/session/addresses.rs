@@ -5,6 +5,7 @@ use crate::stream::SidecarSessionError;
 use causeway_gateway_state::{ChangeTopic, PlatformView};
 use causeway_inventory::InventoryChange;
 use causeway_wire::control::{ADDRESSES, MEMBER_NAMES, ToSidecar};
+use std::sync::Arc;
 
 impl SidecarSession<'_> {
     /// Sends everything again that differs, and the whole summary.
@@ -39,12 +40,18 @@ impl SidecarSession<'_> {
             PlatformView::read(&self.state.services, instance, &self.sidecar.identity, |view| {
                 let mut messages = self.addresses.updates(view, change, checks_all);
                 if self.sidecar.protocol >= MEMBER_NAMES {
-                    messages.extend(self.addresses.socket_changes(view));
+                    messages.extend(self.addresses.socket_changes(view.closed_sockets()));
                 }
                 messages
             });
         self.feed.follow(ChangeTopic::Inventory, self.addresses.needs_all_changes().then_some(()));
-        let Some(messages) = messages else { return Ok(()) };
+        let Some(messages) = messages else {
+            // without an inventory, no port is known to be closed
+            let Some(opened) = self.addresses.socket_changes(&Arc::default()) else {
+                return Ok(());
+            };
+            return self.out.send(opened).await;
+        };
         if self.sidecar.protocol >= ADDRESSES {
             for mut message in messages {
                 if let ToSidecar::Placement(placement) = &mut message

@@ -11,6 +11,7 @@ use crate::refusal::{HttpRefusal, RefusingHop, WithholdResponse};
 use crate::{AppBody, HEADER_TIMEOUT};
 use bytes::{Bytes, BytesMut};
 use causeway_runtime::memory;
+use causeway_wire::view::MAX_SILENT_WAIT;
 use http::header::{CONNECTION, CONTENT_LENGTH, EXPECT, UPGRADE};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
 use http_body_util::{BodyExt, Full};
@@ -67,7 +68,8 @@ where
             Err(invalid) => return Some(refuse(&socket, invalid).await),
         };
         if memory::expects_exhaustion() {
-            Box::pin(memory::wait_for_request_room()).await;
+            let room = memory::wait_for_request_room();
+            Box::pin(tokio::time::timeout(MAX_SILENT_WAIT, room)).await.ok()?;
         }
         let _memory = memory::count_call();
         let (request, client) = request;

@@ -7,9 +7,10 @@ use causeway_wire::view::MAX_SILENT_WAIT;
 use h2::server::SendResponse;
 use http::Request;
 use std::collections::VecDeque;
+use std::pin::Pin;
 use std::task::{Context, Waker};
 use std::time::Duration;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout_at};
 
 const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -18,11 +19,16 @@ pub(super) type Http2Call = (Request<AppBody>, SendResponse<Bytes>);
 
 /// The waiting requests, with their deadlines. The connection's stream limit bounds them.
 #[derive(Default)]
-pub(super) struct RequestQueue(VecDeque<(Http2Call, Instant)>);
+pub(super) struct RequestQueue {
+    calls: VecDeque<(Http2Call, Instant)>,
+    /// Keeps the place of the oldest call among those of all connections.
+    turn: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
+    review_at: Option<Instant>,
+}
 
 impl RequestQueue {
     pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.calls.is_empty()
     }
 
     /// Returns `call` if it can start now. Otherwise it waits, but at the hard limit only one may.
@@ -34,35 +40,46 @@ impl RequestQueue {
             refuse(&mut call);
             return None;
         }
-        if self.0.len() == self.0.capacity() {
+        if self.calls.len() == self.calls.capacity() {
             self.remove_ended();
         }
-        self.0.push_back((call, Instant::now() + MAX_SILENT_WAIT));
+        self.calls.push_back((call, Instant::now() + MAX_SILENT_WAIT));
         None
     }
 
     /// Waits for memory, and returns the oldest call unless it has ended. Cancel safe.
     pub(super) async fn next(&mut self) -> Option<Http2Call> {
-        if timeout(REVIEW_INTERVAL, memory::wait_for_request_room()).await.is_err() {
+        let review_at = *self.review_at.get_or_insert_with(|| Instant::now() + REVIEW_INTERVAL);
+        let turn = self.turn.get_or_insert_with(|| Box::pin(wait_for_turn()));
+        if timeout_at(review_at, turn).await.is_err() {
+            self.review_at = None;
             self.remove_ended();
             return None;
         }
-        // the previous call allocates its memory first
-        tokio::task::yield_now().await;
-        let (mut call, _) = self.0.pop_front()?;
+        self.turn = None;
+        let (mut call, _) = self.calls.pop_front()?;
         (!is_reset(&mut call)).then_some(call)
     }
 
     fn remove_ended(&mut self) {
         let now = Instant::now();
-        self.0.retain_mut(|(call, deadline)| {
+        self.calls.retain_mut(|(call, deadline)| {
             if *deadline <= now {
                 refuse(call);
                 return false;
             }
             !is_reset(call)
         });
+        if self.is_empty() {
+            self.turn = None;
+        }
     }
+}
+
+async fn wait_for_turn() {
+    memory::wait_for_request_room().await;
+    // the previous call allocates its memory first
+    tokio::task::yield_now().await;
 }
 
 fn is_reset((_, response): &mut Http2Call) -> bool {

@@ -112,6 +112,7 @@ where
         let (request, response) = accepted?;
         // Cancelled requests do not count toward the stream limit, but still cause work.
         if cancelled.load(Relaxed).saturating_sub(requests / 2) > limits.max_cancelled {
+            drop(waiting);
             connection.abrupt_shutdown(h2::Reason::ENHANCE_YOUR_CALM);
             let _ = timeout(HEADER_TIMEOUT, poll_fn(|cx| connection.poll_closed(cx))).await;
             return Err(h2::Reason::ENHANCE_YOUR_CALM.into());
