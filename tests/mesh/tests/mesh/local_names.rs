@@ -35,7 +35,11 @@ impl TwoDatabases {
         mesh.link(&iad, &phx);
         let local = Service::echo();
         let remote = Service::echo();
-        let local_sidecar = mesh.sidecar(&iad, "near").serve(DB, local.addr()).start();
+        let local_sidecar = mesh
+            .sidecar(&iad, "near")
+            .flag("--limits.max-connections", "32")
+            .serve(DB, local.addr())
+            .start();
         let _remote_sidecar = mesh.sidecar(&phx, "far").serve(DB, remote.addr()).start();
         mesh.ok(&["export", "db.shop", "--context", "phx"]);
         mesh.wait_offer("iad", "db.shop", "phx", 1);
@@ -61,9 +65,13 @@ impl TwoDatabases {
 
     /// Whether a write is acknowledged. Waits longer than a lease lasts.
     fn write(&self) -> bool {
+        self.open_session().is_some()
+    }
+
+    fn open_session(&self) -> Option<TcpStream> {
         let mut tcp = TcpStream::connect(self.web.addr(DB)).unwrap();
         tcp.set_read_timeout(Some(Duration::from_secs(2))).unwrap();
-        tcp.write_all(b"\0").and_then(|()| tcp.read_exact(&mut [0])).is_ok()
+        tcp.write_all(b"\0").and_then(|()| tcp.read_exact(&mut [0])).ok().map(|()| tcp)
     }
 
     fn write_twice(&self) {
@@ -78,7 +86,7 @@ fn no_sequence_of_faults_reaches_the_other_database_without_failover() {
     assert!(preview.contains("because failover is not set"), "{preview}");
     let seed = std::env::var("CAUSEWAY_SEED")
         .map_or_else(|_| rand::random(), |seed| seed.parse().unwrap());
-    let mut faults = ["pause", "crash", "gateway", "client", "evacuate", "export"];
+    let mut faults = ["pause", "crash", "gateway", "client", "overload", "evacuate", "export"];
     faults.shuffle(&mut StdRng::seed_from_u64(seed));
     println!("seed {seed}: {faults:?}");
     for fault in faults {
@@ -102,6 +110,11 @@ fn no_sequence_of_faults_reaches_the_other_database_without_failover() {
                 test.web.process.kill();
                 test.web.restart();
                 test.web.wait_ready();
+            }
+            "overload" => {
+                let held: Vec<_> = (0..64).map_while(|_| test.open_session()).collect();
+                assert!(held.len() <= 32, "{} sessions are more than the limit", held.len());
+                test.write_twice();
             }
             "evacuate" => {
                 _ = test.mesh.ok(&[
