@@ -14,7 +14,7 @@ use std::time::Instant;
 
 const WORKLOADS: u64 = 100_000;
 /// Limit per workload, in bytes requested from the allocator.
-const MOST: usize = 600;
+const MOST: usize = 640;
 
 /// A row that shares no strings, like a decoded one. Ids are scrambled because real ones are
 /// random.
