@@ -70,6 +70,7 @@ class Site:
         self.apply("ConfigMap", "site", data=site)
         # before NAT, so that only the ports of the node remain
         self.drop("pods", f'iifname "to-*" ip daddr 10.11{self.number}.16.0/20')
+        self.node.run("iptables", "-tnat", "-A", "POSTROUTING", "-o", "to-+", "-j", "MASQUERADE")
 
     def drop(self, table: str, incoming: str) -> None:
         chain = f"chain incoming {{ type filter hook prerouting priority raw; {incoming} drop; }}"
