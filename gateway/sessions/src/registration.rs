@@ -98,7 +98,7 @@ pub(crate) async fn register(
         attached: true,
         member: register.member.clone(),
         closed_ports: closed_ports.cloned().collect(),
-        instance: instance.filter(|_| has_new_fields).map(InstanceDigest::of),
+        instance: if has_new_fields { instance.map(InstanceDigest::of) } else { None },
     };
     tracing::debug!(services = row.services.len(), weight = row.weight, "registering");
     Ok(workloads.attach(row)?)

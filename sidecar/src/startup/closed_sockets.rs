@@ -104,9 +104,10 @@ impl ClosedSocketSources {
     }
 
     fn apply(&mut self) {
-        let Some(kernel) = self.kernel.as_mut().filter(|_| !self.ownership.is_released()) else {
+        if self.ownership.is_released() {
             return;
-        };
+        }
+        let Some(kernel) = &mut self.kernel else { return };
         let wanted = match &self.pods {
             Some(pods) => pods.iter().chain(self.members.values().flatten()).copied().collect(),
             None => BTreeSet::new(),

@@ -32,8 +32,10 @@ impl ServiceDirectory for ControlDiscovery {
     }
 
     fn with_address(&self, name: &VipName, vip: Vip, to: SubscribedService) -> SubscribedService {
-        let filter = self.closed_sockets.as_ref().filter(|_| name.is_member());
-        let Some(filter) = filter else { return to };
+        if !name.is_member() {
+            return to;
+        }
+        let Some(filter) = &self.closed_sockets else { return to };
         let closed = filter.follow_member(vip, to.view.clone());
         SubscribedService { view: to.view, guard: Box::new((to.guard, closed)) }
     }

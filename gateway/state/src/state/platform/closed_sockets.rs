@@ -41,8 +41,11 @@ impl ClosedSocketTable {
 
 /// Only addresses that the platform confirms count, so a workload cannot close another's ports.
 fn closed_sockets(inventory: &Inventory, row: &WorkloadRow) -> Vec<SocketAddr> {
+    if !row.attached {
+        return Vec::new();
+    }
     let mut sockets = Vec::new();
-    for (name, port) in row.closed_ports.iter().filter(|_| row.attached) {
+    for (name, port) in &row.closed_ports {
         // a headless service has the ports of its instances
         if inventory.service(name).is_some_and(|service| service.addresses.is_empty()) {
             let own = row
