@@ -1,19 +1,25 @@
 //! The memory of this process: its limit, and returning what it has freed.
 
+mod admission;
 mod allocator;
 mod call_growth;
 mod cgroup;
 mod pressure;
 mod read_pacer;
+mod reserve;
 
+pub use admission::{
+    admit_call, admit_during_drain, admit_request, must_queue, wait_for_request_room, wait_for_room,
+};
 pub use allocator::{fix_thresholds, trim};
 pub use call_growth::{CallMemoryGuard, count_call};
-pub use cgroup::limit;
+pub use cgroup::{counts_socket_buffers, limit};
 pub use pressure::{
     expects_exhaustion, has_room_for, is_at_hard_limit, is_critical, is_exhausted, is_full,
-    is_short, wait_for_request_room, wait_for_room, warn_waiting,
+    is_short, warn_waiting,
 };
 pub use read_pacer::ReadPacer;
+pub use reserve::{AdmissionClass, ReserveSlot};
 
 use crate::clock::next_tick;
 use std::convert::Infallible;
@@ -24,12 +30,15 @@ const CRITICAL_TRIM_INTERVAL: Duration = Duration::from_secs(1);
 /// A process with less private memory has too little to return, in bytes.
 const TRIM_ABOVE: usize = 16 << 20;
 
-/// Returns freed memory to the system every few seconds.
+/// Returns freed memory to the system every few seconds, and refills the reserve.
 pub async fn trim_periodically() -> Infallible {
     loop {
         next_tick(if is_critical() { CRITICAL_TRIM_INTERVAL } else { TRIM_INTERVAL }).await;
         if private_bytes() > Some(TRIM_ABOVE) {
             trim();
+        }
+        if !is_critical() {
+            reserve::reset();
         }
     }
 }

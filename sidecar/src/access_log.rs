@@ -134,7 +134,7 @@ pub(crate) struct AccessLogEntry {
     /// The connection's permit from the descriptor budget.
     pub(crate) descriptor: Option<OwnedSemaphorePermit>,
     /// Counts the connection toward the expected memory.
-    _memory: Option<CallMemoryGuard>,
+    pub(crate) memory: Option<CallMemoryGuard>,
     _drain_guard: DrainGuard,
 }
 
@@ -215,7 +215,7 @@ impl AccessLogEntry {
             detail: String::new(),
             dry_run: OnceLock::new(),
             descriptor: None,
-            _memory: matches!(kind, LogEntryKind::Connection).then(count_call).flatten(),
+            memory: matches!(kind, LogEntryKind::Connection).then(count_call).flatten(),
             _drain_guard: drain_guard,
         }
     }

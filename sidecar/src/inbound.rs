@@ -23,6 +23,7 @@ mod http;
 mod identity_limit;
 mod load;
 mod member_callers;
+mod memory_admission;
 mod peers;
 mod plaintext;
 mod platform_callers;
@@ -62,7 +63,7 @@ use authorization::{CallPolicies, authorize_opaque, wait_revoked};
 use call::{InboundCall, port_of};
 use causeway_model::{Defaults, Protocol, ReasonCode, ServiceName};
 use causeway_policy::InboundPolicy;
-use causeway_runtime::memory::has_room_for;
+use causeway_runtime::memory::{AdmissionClass, has_room_for};
 use causeway_runtime::workers::spawn_in_place;
 use causeway_runtime::{Drain, InSpan, Tasks, Workers};
 use causeway_transport::{
@@ -73,9 +74,8 @@ use causeway_wire::data::{
 };
 use causeway_wire::{CloseCode, Message};
 use dry_run::record_dry_run_on_data;
-use refusal::{
-    StreamRefusal, defer_stream, record_unsent_reply, refuse_stream, refuse_without_header,
-};
+use memory_admission::{admit_stream, backlog_of, defer_stream};
+use refusal::{StreamRefusal, record_unsent_reply, refuse_stream, refuse_without_header};
 use silence_hold::CallPath;
 use std::pin::pin;
 use std::sync::Arc;
@@ -189,6 +189,7 @@ impl InboundProxy {
                 allowed = raised;
                 peer.connection.set_max_concurrent_bi_streams(VarInt::from_u32(allowed));
             }
+            peer.readers.flow_control().set_lacks_streams(step == StreamLimitStep::Wait);
             let accepted = tokio::select! {
                 biased;
                 accepted = peer.connection.accept_bi() => accepted,
@@ -200,7 +201,6 @@ impl InboundProxy {
                 Err(error) => return error,
             };
             let lease = peer.lease();
-            peer.readers.flow_control().wait_for_room().await;
             Arc::clone(self).spawn_stream(lease, halves);
         }
     }
@@ -244,9 +244,6 @@ pub(crate) async fn serve_stream(
     access.is_served = inbound.policy.borrow().serves(&header.service);
     access.protocol = header.protocol;
     access.trace.read_stream_header(header);
-    if peer.readers().is_some_and(|readers| readers.flow_control().must_discard_new_streams()) {
-        return Box::pin(defer_stream(RelayStream::new((send, recv)), peer, &mut access)).await;
-    }
     let _call = (header.protocol != Protocol::Udp).then(|| inbound.drain.call_guard());
     let span = access.log_span();
     prepare_call(inbound, peer, header, &access).in_span(span).await;
@@ -260,6 +257,16 @@ pub(crate) async fn serve_stream(
     if inbound.early_data != EarlyDataPolicy::All && !peer.wait_handshake().await {
         return record_unsent_reply(peer, &mut access);
     }
+    let _slot = match backlog_of(peer) {
+        Some(backlog) => {
+            let class = AdmissionClass::for_call((&header.service, header.port, peer.identity()));
+            let Ok(slot) = admit_stream(backlog, class, &mut access).await else {
+                return Box::pin(defer_stream(stream, peer)).await;
+            };
+            slot
+        }
+        None => None,
+    };
     if header.protocol == Protocol::Udp {
         return Box::pin(serve_flow(inbound, peer, stream, header, &mut access))
             .in_span(span)

@@ -16,6 +16,7 @@
 //! access log records why.
 
 mod abandonment;
+mod accept_queue;
 mod admission;
 mod assigned_ingress;
 mod assigned_listeners;
@@ -40,6 +41,7 @@ mod silent_endpoints;
 mod udp;
 mod unresponsive_cluster;
 
+pub(crate) use accept_queue::ConnectionSpawner;
 pub(crate) use admission::{AcceptedConnection, OutboundAdmission};
 pub(crate) use assigned_ingress::AssignedIngress;
 pub(crate) use assigned_listeners::AssignedListeners;
@@ -68,11 +70,11 @@ use crate::routing::{BackendConnectionPermit, OutboundRoute, OutboundRouting};
 use crate::tcp_options::set_tcp_options;
 use crate::wake_filter::poll_when_woken;
 use abandonment::PendingAttempt;
+use accept_queue::{AcceptQueue, IncomingConnection};
 use bytes::Bytes;
 use causeway_model::{Protocol, SpiffeId};
-use causeway_runtime::memory::wait_for_room;
+use causeway_runtime::InSpan;
 use causeway_runtime::workers::allow_moves;
-use causeway_runtime::{InSpan, WorkerPlacement};
 use causeway_transport::{DataSendStream, read_frame};
 use causeway_wire::CloseCode;
 use causeway_wire::data::{MAX_STREAM_HEADER, StreamHeader};
@@ -92,7 +94,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::Interest;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::time::timeout;
+use tokio::time::sleep;
 
 /// Delay after a failed accept, which is usually caused by a lack of descriptors.
 pub(crate) const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
@@ -258,7 +260,7 @@ impl ConnectionProxy {
         listener: std::net::TcpListener,
         route: OutboundRoute,
     ) -> io::Result<()> {
-        let on_accept = |tcp, from, worker: WorkerPlacement| {
+        let on_accept = |tcp, from, worker: ConnectionSpawner| {
             if let Some(accepted) = self.admit(tcp, from, &route) {
                 let span = accepted.access.log_span();
                 worker.spawn(
@@ -299,30 +301,23 @@ impl ConnectionProxy {
 /// `route` is `None` for a listener of captured connections.
 pub(crate) async fn accept_loop(
     listener: std::net::TcpListener,
-    OutboundAdmission { drain, workers, .. }: &OutboundAdmission,
+    admission: &OutboundAdmission,
     route: Option<&OutboundRoute>,
-    mut on_accept: impl FnMut(TcpStream, SocketAddr, WorkerPlacement) -> ControlFlow<()>,
+    mut on_accept: impl FnMut(TcpStream, SocketAddr, ConnectionSpawner) -> ControlFlow<()>,
 ) -> io::Result<()> {
     let listener = with_tcp_options(listener)?;
     // Otherwise the drain could end just before a new connection takes its guard, and reset it.
-    let _accepting = drain.guard();
-    let mut draining = pin!(drain.started());
+    let _accepting = admission.drain.guard();
+    let mut queue = AcceptQueue::new(&listener, admission);
     let mut turn: usize = rand::random::<u16>().into();
-    loop {
-        let accepted = tokio::select! {
-            biased;
-            () = &mut draining => return Ok(()),
-            accepted = async {
-                wait_for_room().await;
-                listener.accept().await
-            } => accepted,
-        };
+    while let Some(accepted) = queue.next().await {
         turn += 1;
-        let worker = workers.place(turn);
-        match accepted.and_then(|(tcp, from)| Ok((worker.adopt(tcp)?, from))) {
-            Ok((tcp, from)) => {
-                if on_accept(tcp, from, worker).is_break() {
-                    return Ok(());
+        let worker = admission.workers.place(turn);
+        let adopt = |IncomingConnection { tcp, from, slot }| Ok((worker.adopt(tcp)?, from, slot));
+        match accepted.and_then(adopt) {
+            Ok((tcp, from, slot)) => {
+                if on_accept(tcp, from, ConnectionSpawner { worker, slot }).is_break() {
+                    break;
                 }
             }
             Err(error) => {
@@ -333,12 +328,11 @@ pub(crate) async fn accept_loop(
                     }
                     None => intercept::log_accept_error(listen.ok(), &error),
                 }
-                if timeout(ACCEPT_BACKOFF, &mut draining).await.is_ok() {
-                    return Ok(());
-                }
+                sleep(ACCEPT_BACKOFF).await;
             }
         }
     }
+    Ok(())
 }
 
 fn with_tcp_options(listener: std::net::TcpListener) -> io::Result<TcpListener> {

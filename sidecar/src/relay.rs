@@ -454,11 +454,11 @@ async fn read_tcp(tcp: &TcpStream) -> io::Result<Bytes> {
 pub(crate) async fn read_tcp_up_to(tcp: &TcpStream, most: usize) -> io::Result<Bytes> {
     loop {
         tcp.readable().await?;
-        let mut pacer = memory::ReadPacer::default();
+        let mut pacer = memory::ReadPacer::for_one_read(tcp);
         let allowed = std::future::poll_fn(|cx| pacer.poll_turn(cx)).await;
         match try_read_slab(tcp, most.min(allowed)) {
             Err(error) if should_retry(&error) => {}
-            result => return result,
+            result => return result.inspect(|data| pacer.on_read(data.len())),
         }
     }
 }
@@ -476,7 +476,6 @@ fn try_read_slab(tcp: &TcpStream, most: usize) -> io::Result<Bytes> {
             *slab = BytesMut::with_capacity(SLAB_SIZE);
         }
         let count = try_read_draining(tcp, &mut slab.limit(most))?;
-        memory::ReadPacer::on_read(count);
         // with little credit, the data may wait for long
         if count > MAX_COPIED_BYTES && most > MIN_READ_CAPACITY {
             return Ok(slab.split().freeze());

@@ -151,7 +151,7 @@ async fn start(
     let capture = capture.begin(&config, &admission, &runtime, &metrics)?;
     let plaintext = plaintext::start(&config, &mut sockets, &admission, &drain, &runtime)?;
     let closed = addresses::closed(&config);
-    let closed_sockets = closed_sockets::ClosedSocketFilter::new(&config, ownership.clone());
+    let closed_sockets = closed_sockets::ClosedSocketUpdater::new(&config, ownership.clone());
     let udp_ports = udp_ports::resume(&config);
     let overlay = overlay(&config, &data, sockets.has_predecessor()).await?;
     metrics.registry(|registry| overlay.metrics().register(registry));

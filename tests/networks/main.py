@@ -18,10 +18,12 @@ import members
 import path_choice
 import sharing
 import silence
+import stalled
 from system import Failure, run
 
 TIMEOUT_SECONDS = 900
 SCENARIOS = path_choice.SCENARIOS | federation.SCENARIOS | sharing.SCENARIOS | denials.SCENARIOS
+SCENARIOS |= stalled.SCENARIOS
 SCENARIOS["members"] = members.test
 SILENCE = "silence-"
 UNTIMED = ("stable", "denial")

@@ -47,6 +47,9 @@ def limited_sidecar(
     group.mkdir()
     try:
         (group / ("memory.limit_in_bytes" if is_v1 else "memory.max")).write_text(str(limit))
+        if is_v1 and os.environ.get("SOCKET_BUFFERS"):
+            # makes them count, as in version 2
+            (group / "memory.kmem.tcp.limit_in_bytes").write_text(str(limit))
         cluster.launcher = ["sh", "-c", f'echo $$ >{group}/cgroup.procs && exec "$@"', "sh"]
         start()
         yield
@@ -173,14 +176,19 @@ def full_memory() -> None:
         with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as other:
             expect(other.stdout is not None and other.stdout.read(1) == b"\n", "no allocation")
             waiting = select.poll()
+            # of the reserve
+            slots = limit_mib // 16
             calls = [connect(a.client, 30) for _ in range(300)]
             for connection in calls:
                 connection.sendall(b"1\n")
                 waiting.register(connection, select.POLLIN)
-            expect(not waiting.poll(12_000), "a call has not waited")
+            while answered := waiting.poll(12_000):
+                waiting.unregister(answered[0][0])
+                slots -= 1
+                expect(slots >= 0, "a call has not waited")
         for connection in calls:
             expect(connection.recv(len(BLOCK)) != b"", "a waiting call has failed")
-        print(f"{len(calls)} calls have waited for 12 s, and succeeded")
+        print(f"{len(calls)} calls have succeeded, most after 12 s")
 
 
 def p99_ms(connection: socket.socket) -> float:

@@ -40,6 +40,17 @@ def frames(connection: socket.socket) -> Iterator[tuple[int, int, int, bytes]]:
             yield kind, flags, stream, payload
 
 
+def answer(connection: socket.socket, received: dict[tuple[socket.socket, int], int]) -> None:
+    """Responds to complete requests, and counts the bytes of the others."""
+    connection.recv(len(PREFACE), socket.MSG_WAITALL)
+    connection.sendall(frame(SETTINGS, 0, 0) + credit(0, 2_000_000_000))
+    for kind, flags, stream, payload in frames(connection):
+        if kind in (HEADERS, DATA) and flags & END_STREAM:
+            connection.sendall(frame(HEADERS, END_STREAM | END_HEADERS, stream, OK))
+        elif kind == DATA:
+            received[connection, stream] = received.get((connection, stream), 0) + len(payload)
+
+
 def serve(host: str) -> dict[tuple[socket.socket, int], int]:
     """Reads one frame of each upload per second. Returns their running byte counts."""
     listener = new_socket(host)
@@ -47,18 +58,9 @@ def serve(host: str) -> dict[tuple[socket.socket, int], int]:
     listener.listen(1024)
     received: dict[tuple[socket.socket, int], int] = {}
 
-    def answer(connection: socket.socket) -> None:
-        connection.recv(len(PREFACE), socket.MSG_WAITALL)
-        connection.sendall(frame(SETTINGS, 0, 0) + credit(0, 2_000_000_000))
-        for kind, flags, stream, payload in frames(connection):
-            if kind in (HEADERS, DATA) and flags & END_STREAM:
-                connection.sendall(frame(HEADERS, END_STREAM | END_HEADERS, stream, OK))
-            elif kind == DATA:
-                received[connection, stream] = received.get((connection, stream), 0) + len(payload)
-
     def accept() -> None:
         while True:
-            Thread(target=answer, args=listener.accept()[:1], daemon=True).start()
+            Thread(target=answer, args=(listener.accept()[0], received), daemon=True).start()
 
     def grant() -> None:
         with suppress(ConnectionError):

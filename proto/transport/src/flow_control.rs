@@ -37,7 +37,8 @@ pub(crate) use writer::{StripeWriter, poll_write_at_most};
 
 use crate::congestion::CongestionHandle;
 use crate::settings::{TransportSettings, UNI_STREAMS};
-use backlog::BacklogNotices;
+pub use backlog::BacklogFull;
+use backlog::BacklogState;
 use budget::WindowReservation;
 use causeway_wire::data::{DataMessage, INITIAL_CREDIT, STREAM_CREDIT, STRIPES};
 use credit_reader::GrantedCredit;
@@ -119,7 +120,7 @@ struct FlowControlState {
     stripe_connections: StripeConnections,
     resets: TcpResetNotices,
     keepalives: TcpKeepalives,
-    backlog: BacklogNotices,
+    backlog: BacklogState,
     /// The position in the send order that is being served. See `writer::next_position`.
     virtual_time: i32,
     /// This side's control stream is open, so stripes may follow.
@@ -180,7 +181,7 @@ impl FlowControl {
             stripe_connections: StripeConnections::default(),
             resets: TcpResetNotices::default(),
             keepalives: TcpKeepalives::default(),
-            backlog: BacklogNotices::default(),
+            backlog: BacklogState::default(),
             virtual_time: 0,
             has_control_stream: false,
             closed: false,

@@ -36,21 +36,21 @@ pub(super) fn open_bytes() -> u64 {
 
 /// The bytes that recent calls may still allocate.
 pub(super) fn expected_bytes() -> u64 {
-    static GROWTH: Mutex<Option<CallGrowth>> = Mutex::new(None);
+    static GROWTH: Mutex<Option<NewCallMemoryEstimator>> = Mutex::new(None);
     let mut growth = GROWTH.lock().unwrap_or_else(PoisonError::into_inner);
     let now = Instant::now();
-    growth.get_or_insert(CallGrowth::new(now)).update(now, OPEN_CALLS.load(Relaxed))
+    growth.get_or_insert(NewCallMemoryEstimator::new(now)).update(now, OPEN_CALLS.load(Relaxed))
 }
 
 /// The recent increase in open calls. Calls that replace others reuse their memory.
-struct CallGrowth {
+struct NewCallMemoryEstimator {
     updated_at: Instant,
     calls: u64,
     /// The part of their estimate that has faded, in bytes.
     faded: u64,
 }
 
-impl CallGrowth {
+impl NewCallMemoryEstimator {
     fn new(now: Instant) -> Self {
         Self { updated_at: now, calls: 0, faded: 0 }
     }
@@ -74,7 +74,7 @@ mod tests {
     #[test]
     fn only_a_recent_increase_counts() {
         let start = Instant::now();
-        let mut growth = CallGrowth::new(start);
+        let mut growth = NewCallMemoryEstimator::new(start);
         for (halves, calls, expected) in [(9, 100, 100), (10, 100, 50), (10, 20, 0), (20, 30, 10)] {
             assert_eq!(growth.update(start + FADE_TIME / 2 * halves, calls), expected * CALL_BYTES);
         }

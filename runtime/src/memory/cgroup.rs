@@ -20,19 +20,32 @@ pub fn limit() -> Option<u64> {
     LIMIT.as_ref().map(|(bytes, _)| *bytes)
 }
 
+/// Whether socket buffers count toward the limit. In version 1, only if they have a limit too.
+pub fn counts_socket_buffers() -> bool {
+    static COUNTS: LazyLock<bool> = LazyLock::new(|| {
+        let Some((_, file)) = &*LIMIT else { return false };
+        match read_to_string(file.with_file_name("memory.kmem.tcp.limit_in_bytes")) {
+            Ok(text) => text.trim().parse().is_ok_and(|bytes: u64| bytes < UNLIMITED),
+            Err(_) => !file.ends_with("memory.limit_in_bytes"),
+        }
+    });
+    *COUNTS
+}
+
 /// The private memory of all processes that share the limit, and their objects in the kernel. Each
-/// socket takes about 4 KiB there.
+/// socket takes about 4 KiB there, and [perhaps its buffers](counts_socket_buffers).
 pub(super) fn private_bytes() -> Option<u64> {
     private_bytes_in(LIMIT.as_ref()?.1.parent()?)
 }
 
 fn private_bytes_in(group: &Path) -> Option<u64> {
     let statistics = read_to_string(group.join("memory.stat")).ok()?;
-    // only version 1 has this file
-    let kernel = read_to_string(group.join("memory.kmem.usage_in_bytes")).unwrap_or_default();
+    // only version 1 has these files
+    let kernel = ["memory.kmem.usage_in_bytes", "memory.kmem.tcp.usage_in_bytes"]
+        .map(|name| read_to_string(group.join(name)).unwrap_or_default());
     let fields = statistics.lines().filter_map(|line| line.split_once(' '));
-    let counted = fields.filter(|(name, _)| ["anon", "slab", "total_rss"].contains(name));
-    let values = counted.map(|(_, value)| value).chain(kernel.lines());
+    let counted = fields.filter(|(name, _)| ["anon", "slab", "sock", "total_rss"].contains(name));
+    let values = counted.map(|(_, value)| value).chain(kernel.iter().flat_map(|text| text.lines()));
     values.map(|value| value.parse::<u64>().ok()).sum()
 }
 
@@ -97,7 +110,7 @@ mod tests {
     fn kernel_objects_count_in_both_versions() {
         let group = tempfile::tempdir().unwrap();
         let write = |name, text| std::fs::write(group.path().join(name), text).unwrap();
-        write("memory.stat", "anon 100\nfile 4000\nslab 20\n");
+        write("memory.stat", "anon 100\nfile 4000\nslab 15\nsock 5\n");
         assert_eq!(private_bytes_in(group.path()), Some(120));
         write("memory.stat", "rss 100\ntotal_rss 100\n");
         write("memory.kmem.usage_in_bytes", "30\n");

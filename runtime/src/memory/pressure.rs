@@ -1,10 +1,9 @@
-//! Tells when to use small buffers, and delays new work near the memory limit.
+//! Tells when to use small buffers, and when to delay new work.
 
 use super::{call_growth, cgroup, private_bytes};
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
-use tokio::time::sleep;
 
 const SHORT_PERCENT: u64 = 50;
 const CRITICAL_PERCENT: u64 = 70;
@@ -14,9 +13,8 @@ const EXHAUSTED_PERCENT: u64 = 90;
 const HARD_LIMIT_PERCENT: u64 = 95;
 /// A process with less of the limit cannot relieve a group that others fill.
 const RESPONSIBLE_PERCENT: u64 = 15;
-/// How long a reading is valid, and the time for one waiter to allocate before the next continues.
-const ADMISSION_INTERVAL: Duration = Duration::from_millis(5);
-const FULL_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a reading is valid.
+pub(super) const READING_LIFETIME: Duration = Duration::from_millis(5);
 /// A reading also expires once the limit divided by this has been allocated.
 const READING_DIVISOR: u64 = 64;
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
@@ -41,7 +39,7 @@ pub fn has_room_for(bytes: u64) -> bool {
     cgroup::limit().is_none_or(|limit| usage().expected + bytes * 100 / limit.max(1) < FULL_PERCENT)
 }
 
-/// Whether new work has to [wait](wait_for_room).
+/// Whether new work has to wait.
 pub fn is_full() -> bool {
     usage().expected >= FULL_PERCENT
 }
@@ -59,37 +57,6 @@ pub fn expects_exhaustion() -> bool {
 /// Whether the work that has begun must slow down.
 pub fn is_exhausted() -> bool {
     usage().measured >= EXHAUSTED_PERCENT
-}
-
-/// Waits while the process is close to its memory limit.
-pub async fn wait_for_room() {
-    if is_full() {
-        Box::pin(wait_in_turn()).await;
-    }
-}
-
-async fn wait_in_turn() {
-    static QUEUE: Mutex<()> = Mutex::const_new(());
-    let _turn = QUEUE.lock().await;
-    sleep(ADMISSION_INTERVAL).await;
-    while is_full() {
-        warn_waiting();
-        sleep(FULL_CHECK_INTERVAL).await;
-    }
-}
-
-/// The same for a request on an open connection. Idle connections may keep the memory full, so it
-/// has a higher threshold, above which a few requests still start.
-pub async fn wait_for_request_room() {
-    static QUEUE: Mutex<()> = Mutex::const_new(());
-    let _turn = QUEUE.lock().await;
-    while expects_exhaustion() {
-        warn_waiting();
-        sleep(FULL_CHECK_INTERVAL).await;
-        if !is_at_hard_limit() {
-            break;
-        }
-    }
 }
 
 /// By how many percent of the limit the memory is [exhausted](is_exhausted), if it is.
@@ -131,7 +98,7 @@ fn usage() -> MemoryUsage {
     let Some(limit) = cgroup::limit() else { return MemoryUsage::default() };
     let share = |bytes: u64| bytes * 100 / limit.max(1);
     if let Some((time, usage)) = LAST_READING.get()
-        && time.elapsed() < ADMISSION_INTERVAL
+        && time.elapsed() < READING_LIFETIME
         && BYTES_SINCE_READING.get() < limit / READING_DIVISOR
     {
         let added = call_growth::open_bytes().saturating_sub(usage.call_bytes);

@@ -3,50 +3,70 @@
 //! Not reading at all would also hold back the window updates and resets that free memory.
 
 use super::pressure::{count_allocation, excess_percent, is_critical};
+use rustix::io::ioctl_fionread;
+use std::os::fd::AsFd;
 use std::pin::Pin;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 use tokio::time::{Sleep, sleep};
 
 const CRITICAL_READ_BYTES: usize = 4 << 10;
-/// All sockets share 8 MB/s at first. Each further percent of the limit halves that.
+/// The sockets of each group share 8 MB/s at first. Each further percent of the limit halves that.
 const TIME_PER_BYTE: Duration = Duration::from_nanos(125);
 const MAX_HALVINGS: u64 = 8;
 /// How often a waiting socket checks, and how far reads may be ahead of their rate.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// A socket with this much in one read probably carries a transfer.
+const BULK_READ_BYTES: usize = 2 << 10;
 
-/// The time until which past reads have used up the rate.
-static USED_UNTIL: Mutex<Option<Instant>> = Mutex::new(None);
+/// The time until which past reads have used up the rate. Short messages have their own, so that
+/// they do not wait behind transfers.
+static BULK_USED_UNTIL: Mutex<Option<Instant>> = Mutex::new(None);
+static SHORT_USED_UNTIL: Mutex<Option<Instant>> = Mutex::new(None);
 
 /// Paces the reads of one socket.
 #[derive(Debug, Default)]
-pub struct ReadPacer(Option<Pin<Box<Sleep>>>);
+pub struct ReadPacer {
+    timer: Option<Pin<Box<Sleep>>>,
+    is_bulk: bool,
+}
 
 impl ReadPacer {
+    /// A pacer for a single read of `socket`.
+    pub fn for_one_read(socket: impl AsFd) -> Self {
+        let is_bulk = excess_percent().is_some()
+            && ioctl_fionread(socket).is_ok_and(|bytes| bytes >= BULK_READ_BYTES as u64);
+        Self { timer: None, is_bulk }
+    }
+
     /// Waits until the socket may be read, and returns the most bytes to read.
     pub fn poll_turn(&mut self, cx: &mut Context<'_>) -> Poll<usize> {
-        while excess_percent().is_some() && is_ahead_of_rate() {
-            let timer = self.0.get_or_insert_with(|| Box::pin(sleep(CHECK_INTERVAL)));
+        while excess_percent().is_some()
+            && *self.used_until() > Some(Instant::now() + CHECK_INTERVAL)
+        {
+            let timer = self.timer.get_or_insert_with(|| Box::pin(sleep(CHECK_INTERVAL)));
             ready!(timer.as_mut().poll(cx));
-            self.0 = None;
+            self.timer = None;
         }
-        self.0 = None;
+        self.timer = None;
         Poll::Ready(if is_critical() { CRITICAL_READ_BYTES } else { usize::MAX })
     }
 
     /// Records a read of `bytes`.
-    pub fn on_read(bytes: usize) {
+    pub fn on_read(&mut self, bytes: usize) {
         count_allocation(bytes as u64);
-        let Some(excess) = excess_percent() else { return };
-        let time = TIME_PER_BYTE * u32::try_from(bytes).unwrap_or(u32::MAX);
-        let mut until = USED_UNTIL.lock().unwrap_or_else(PoisonError::into_inner);
-        let start = (*until).max(Some(Instant::now()));
-        *until = start.map(|start| start + time * (1 << excess.min(MAX_HALVINGS)));
+        if let Some(excess) = excess_percent() {
+            let time = TIME_PER_BYTE * u32::try_from(bytes).unwrap_or(u32::MAX);
+            let mut until = self.used_until();
+            let start = (*until).max(Some(Instant::now()));
+            *until = start.map(|start| start + time * (1 << excess.min(MAX_HALVINGS)));
+        }
+        self.is_bulk = bytes >= BULK_READ_BYTES;
     }
-}
 
-fn is_ahead_of_rate() -> bool {
-    let until = *USED_UNTIL.lock().unwrap_or_else(PoisonError::into_inner);
-    until > Some(Instant::now() + CHECK_INTERVAL)
+    fn used_until(&self) -> MutexGuard<'static, Option<Instant>> {
+        let until = if self.is_bulk { &BULK_USED_UNTIL } else { &SHORT_USED_UNTIL };
+        until.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }

@@ -4,6 +4,7 @@
 //! This crate owns the framing, header filtering, the responses that the mesh generates, and
 //! HTTP/1.1 and HTTP/2 toward applications. It does not select endpoints or authorize requests.
 
+mod admission_class;
 mod app_error;
 mod body_progress;
 mod connection_auth;

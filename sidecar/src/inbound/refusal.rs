@@ -8,7 +8,7 @@ use crate::quic_stream::RelayStream;
 use causeway_model::ReasonCode;
 use causeway_policy::{AccessOutcome, RefuseReason};
 use causeway_transport::FrameError;
-use causeway_wire::data::{BacklogNotice, DataMessage, StreamAnswer, StreamHeader};
+use causeway_wire::data::{DataMessage, StreamAnswer, StreamHeader};
 use causeway_wire::{CloseCode, Message};
 use tokio::time::error::Elapsed;
 
@@ -69,24 +69,6 @@ pub(super) async fn refuse_stream(
     access.record_failure(refused.code.reason(), &refused.detail);
     send_reply(stream, StreamAnswer::Refused(refused.code.code())).await;
     stream.stop_and_finish(refused.code);
-}
-
-/// Discards a stream to free its data. A peer of this release opens it again later.
-pub(super) async fn defer_stream(
-    mut stream: RelayStream,
-    peer: &StreamPeer,
-    access: &mut AccessLogEntry,
-) {
-    causeway_runtime::memory::warn_waiting();
-    let code = CloseCode::Overloaded;
-    access.record_failure(code.reason(), &"this sidecar is at its memory limit: raise that limit");
-    stream.stop_reading(code);
-    if peer.readers().is_some_and(|readers| readers.flow_control().uses_credit()) {
-        send_reply(&mut stream, BacklogNotice).await;
-    } else {
-        send_reply(&mut stream, StreamAnswer::Refused(code.code())).await;
-    }
-    stream.stop_and_finish(code);
 }
 
 /// Logs why the acceptance of a stream could not be sent.

@@ -7,6 +7,8 @@ use causeway_wire::data::INITIAL_CREDIT;
 
 /// The most that a small step needs. Thousands of streams that leave this free are mostly idle.
 const MAX_STEP_BYTES: u64 = 8 << 20;
+/// These stay free for calls with a reserve slot.
+const RESERVE_STREAMS: u32 = 48;
 
 /// What to do about a peer's stream limit.
 #[derive(Debug, PartialEq, Eq)]
@@ -34,7 +36,8 @@ pub(super) fn next_step(
         return StreamLimitStep::Raise(doubled);
     }
     // quinn announces only more than an eighth of the limit
-    if open < allowed - allowed / 8 {
+    let eighth = allowed / 8;
+    if open < allowed - eighth - eighth.min(RESERVE_STREAMS) {
         return StreamLimitStep::Keep;
     }
     let raised = (allowed + allowed / 7 + 2).min(most);

@@ -6,6 +6,7 @@ use super::InboundProxy;
 use super::authorization::{CallPolicies, PortAccess};
 use super::call::InboundCall;
 use super::http::{HalfCloseForwarder, serve_request, supervise_upload};
+use super::memory_admission::{admit_stream, backlog_of};
 use super::refusal::{StreamRefusal, record_unsent_reply, violation};
 use super::request::InboundRequest;
 use crate::access_log::{AccessLogEntry, HttpLogFields};
@@ -18,6 +19,7 @@ use causeway_http::{
 };
 use causeway_policy::route::{DEADLINE_HEADER, set_deadline, set_time_left, time_left};
 use causeway_runtime::clock::since_epoch;
+use causeway_runtime::memory::{AdmissionClass, ReserveSlot};
 use causeway_transport::{DataRecvStream, VarInt};
 use causeway_wire::data::{EarlyDataPolicy, StreamHeader};
 use responder::StreamResponder;
@@ -47,11 +49,16 @@ pub(super) async fn serve_stream_request(
     let mut client_gone = pin!(responder.writer.peer_stopped());
     let read = tokio::select! {
         biased;
-        read = read_request(&call, peer, &mut reader, access) => read,
+        read = admit_request(&call, peer, &mut reader, access) => read,
         () = &mut client_gone => return responder.abandon(access),
     };
-    let (mut request, deadline) = match read {
-        Ok(read) => read,
+    let AdmittedRequest { mut request, deadline, slot: _slot } = match read {
+        Ok(Some(admitted)) => admitted,
+        Ok(None) => {
+            // frees the unread data
+            drop(reader);
+            return responder.defer().await;
+        }
         Err(refused) => {
             Box::pin(responder.fail(refused.into(), access)).await;
             return responder.close().await;
@@ -90,14 +97,22 @@ pub(super) async fn serve_stream_request(
     responder.close().await;
 }
 
-/// Reads the request's head, and returns when this side ends the request. Reads nothing from a peer
-/// that may make no requests at all.
-async fn read_request(
+/// A request that may start.
+struct AdmittedRequest {
+    request: InboundRequest,
+    /// When this side ends it.
+    deadline: Option<Instant>,
+    slot: Option<ReserveSlot>,
+}
+
+/// Reads the request's head, and waits for memory; `None` if the peer has to send it again. Reads
+/// nothing from a peer that may make no requests at all.
+async fn admit_request(
     call: &InboundCall<'_>,
     peer: &StreamPeer,
     reader: &mut MessageReader<DataRecvStream>,
     access: &mut AccessLogEntry,
-) -> Result<(InboundRequest, Option<Instant>), StreamRefusal> {
+) -> Result<Option<AdmittedRequest>, StreamRefusal> {
     CallPolicies::of(call).check_connection()?;
     CallPolicies::of(call).admit(&call.inbound.current_policy(), PortAccess::Opening)?;
     let limit = call.inbound.transport.idle_timeout;
@@ -105,7 +120,26 @@ async fn read_request(
     let head = head.map_err(|_| violation(&format!("no request head within {limit:?}")))?;
     let head = head.map_err(|error| violation(&error))?;
     access.record_request(HttpLogFields::from_head(&head), &head.headers);
+    let mut slot = None;
+    if let Some(backlog) = backlog_of(peer) {
+        // if the application passes the request on, that needs a slot of another class
+        let class = AdmissionClass::for_call((peer.identity(), head.admission_class()));
+        let Ok(admitted) = admit_stream(backlog, class, access).await else { return Ok(None) };
+        slot = admitted;
+        CallPolicies::of(call).check_connection()?;
+    }
     let mut request = InboundRequest::new(head)?;
+    let deadline = read_mesh_headers(call, peer, &mut request, access);
+    Ok(Some(AdmittedRequest { request, deadline, slot }))
+}
+
+/// Replaces the headers that sidecars exchange, and returns when this side ends the request.
+fn read_mesh_headers(
+    call: &InboundCall<'_>,
+    peer: &StreamPeer,
+    request: &mut InboundRequest,
+    access: &mut AccessLogEntry,
+) -> Option<Instant> {
     let headers = &mut request.head.headers;
     let now = since_epoch();
     // an absolute deadline refers to another host's clock
@@ -133,7 +167,7 @@ async fn read_request(
             deadline = Instant::now().checked_add(left.saturating_add(DEADLINE_SLACK));
         }
     }
-    Ok((request, deadline))
+    deadline
 }
 
 /// Divides the rest of the stream into the request's body and the tunnel that may follow it.

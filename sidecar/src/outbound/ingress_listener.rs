@@ -1,6 +1,6 @@
 //! The pipeline of a connection to an ingress: PROXY protocol, limits, TLS, then HTTP or a relay.
 
-use super::{AcceptedConnection, ConnectionProxy, accept_loop};
+use super::{AcceptedConnection, ConnectionProxy, ConnectionSpawner, accept_loop};
 use crate::access_log::AccessLogEntry;
 use crate::config::IngressProtocol;
 use crate::first_bytes::{DetectedProtocol, is_http2, peek_server_name};
@@ -9,7 +9,6 @@ use crate::wake_filter::poll_when_woken;
 use causeway_http::{HEADER_TIMEOUT, HttpRefusal};
 use causeway_model::ReasonCode;
 use causeway_runtime::InSpan;
-use causeway_runtime::WorkerPlacement;
 use causeway_runtime::workers::allow_moves;
 use futures_util::future::join_all;
 use http::Version;
@@ -38,7 +37,7 @@ impl IngressListener {
     /// Accepts connections until the drain begins.
     pub(crate) async fn listen(self: Arc<Self>, listener: std::net::TcpListener) -> io::Result<()> {
         let ConnectionProxy { admission, preconnector, .. } = &*self.proxy;
-        let on_accept = |tcp, from, worker: WorkerPlacement| {
+        let on_accept = |tcp, from, worker: ConnectionSpawner| {
             if let Some(accepted) = admission.admit(tcp, from, Some(self.proxy.identity()), None) {
                 worker.spawn(Arc::clone(&self).serve(accepted, from));
             }

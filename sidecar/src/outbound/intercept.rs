@@ -21,7 +21,9 @@ pub(crate) use vip_listeners::{
 use super::error::OutboundError;
 use super::http::refuse_with_response;
 use super::udp::VipRouteLookup;
-use super::{AcceptedConnection, ConnectionProxy, OutboundAdmission, accept_loop};
+use super::{
+    AcceptedConnection, ConnectionProxy, ConnectionSpawner, OutboundAdmission, accept_loop,
+};
 use crate::egress::EgressControl;
 use crate::names::NameTable;
 use crate::routing::OutboundRoute;
@@ -31,7 +33,7 @@ use causeway_capture::original_destination;
 use causeway_control::{AddressStatus, ControlClient};
 use causeway_dns::MeshNameError;
 use causeway_model::{PortKey, Transport, VipName, VipRange};
-use causeway_runtime::{InSpan, WorkerPlacement};
+use causeway_runtime::InSpan;
 use futures_util::future::BoxFuture;
 use outside_call::OutsideCall;
 use passthrough::OutsideConnection;
@@ -102,7 +104,7 @@ impl Interceptor {
     /// # Errors
     /// The listener cannot be used on this runtime.
     pub(crate) async fn listen(self: Arc<Self>, listener: std::net::TcpListener) -> io::Result<()> {
-        let on_accept = |tcp, from, worker: WorkerPlacement| {
+        let on_accept = |tcp, from, worker: ConnectionSpawner| {
             let src = self.mesh.get().map(|mesh| mesh.outbound.identity());
             if let Some(accepted) = self.admission.admit(tcp, from, src, None) {
                 let this = Arc::clone(&self);

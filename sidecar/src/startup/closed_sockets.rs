@@ -18,9 +18,9 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// Keeps the kernel's set up to date. Clones share state.
 #[derive(Clone)]
-pub(super) struct ClosedSocketFilter(Arc<Mutex<ClosedSocketSources>>);
+pub(super) struct ClosedSocketUpdater(Arc<Mutex<ClosedSocketState>>);
 
-struct ClosedSocketSources {
+struct ClosedSocketState {
     /// Set once this process owns the sockets. Two writers would lose each other's entries.
     kernel: Option<ClosedSockets>,
     ownership: SocketOwnership,
@@ -33,7 +33,7 @@ struct ClosedSocketSources {
     next_id: u64,
 }
 
-impl ClosedSocketFilter {
+impl ClosedSocketUpdater {
     /// Opens what the previous process has closed. `None` without the capture rules for it.
     pub(super) fn new(config: &SidecarConfig, ownership: SocketOwnership) -> Option<Self> {
         if config.capture.capture != CaptureMode::Redirect {
@@ -41,7 +41,7 @@ impl ClosedSocketFilter {
         }
         let state_dir = config.state_dir.clone()?;
         open_all(&state_dir)?;
-        Some(Self(Arc::new(Mutex::new(ClosedSocketSources {
+        Some(Self(Arc::new(Mutex::new(ClosedSocketState {
             kernel: None,
             ownership,
             state_dir,
@@ -86,7 +86,7 @@ impl ClosedSocketFilter {
     }
 }
 
-impl ClosedSocketSources {
+impl ClosedSocketState {
     fn set_member(&mut self, id: u64, vip: Vip, view: Option<&ServiceView>) {
         let ips: [IpAddr; 2] = [self.range.v4(vip).into(), vip.v6().into()];
         let offers = view.iter().flat_map(|view| &view.offers);

@@ -1,6 +1,6 @@
 //! Adapts the control plane client for the data path.
 
-use super::closed_sockets::ClosedSocketFilter;
+use super::closed_sockets::ClosedSocketUpdater;
 use crate::config::{SidecarConfig, services};
 use crate::inbound::SilenceHold;
 use crate::names::ServiceWatch;
@@ -27,7 +27,7 @@ use tokio_util::sync::CancellationToken;
 pub(super) struct ControlDiscovery {
     control: ControlClient,
     pub(super) own_ips: Vec<IpAddr>,
-    pub(super) closed_sockets: Option<ClosedSocketFilter>,
+    pub(super) closed_sockets: Option<ClosedSocketUpdater>,
     /// The services in which its configuration gives it a name.
     member_of: Vec<ServiceName>,
     placement: watch::Receiver<PlacementStatus>,
@@ -39,7 +39,7 @@ impl ControlDiscovery {
     pub(super) fn new(
         control: ControlClient,
         config: &SidecarConfig,
-        closed_sockets: Option<ClosedSocketFilter>,
+        closed_sockets: Option<ClosedSocketUpdater>,
     ) -> Self {
         Self {
             closed_sockets,

@@ -1,7 +1,7 @@
 //! Assembles the inbound and outbound proxies on the first worker.
 
 use super::capture::CaptureServices;
-use super::closed_sockets::ClosedSocketFilter;
+use super::closed_sockets::ClosedSocketUpdater;
 use super::control::{ControlDiscovery, policy, refresh_after_silences};
 use super::ingress::BoundIngress;
 use super::listeners::ConfiguredListeners;
@@ -45,7 +45,7 @@ pub(super) struct DataPathBuilder<'a> {
     /// The drain for inbound traffic.
     pub(super) drain: &'a Drain,
     pub(super) udp_ports: Option<causeway_capture::ClosedUdpPorts>,
-    pub(super) closed_sockets: Option<ClosedSocketFilter>,
+    pub(super) closed_sockets: Option<ClosedSocketUpdater>,
     pub(super) plaintext: &'a PlaintextProxy,
     /// Ports that refused connections at startup.
     pub(super) refusing: &'a RefusingPorts,

@@ -1,51 +1,81 @@
 //! Lets new streams wait for the server's memory, like connections in a TCP backlog.
 
 use super::FlowControl;
-use causeway_runtime::memory;
+use causeway_runtime::memory::{self, AdmissionClass, ReserveSlot};
 use causeway_wire::data::BacklogNotice;
 use std::pin::pin;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 const NOTICE_INTERVAL: Duration = Duration::from_millis(250);
-const EXHAUSTION_CHECK_INTERVAL: Duration = Duration::from_millis(10);
+const EXHAUSTION_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Covers a retransmission, and the reply to the last stream that has waited.
 const NOTICE_LIFETIME: Duration = Duration::from_secs(3);
 const MIN_PAUSE: Duration = Duration::from_millis(500);
 const LATE_ACCEPTANCE: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default)]
-pub(super) struct BacklogNotices {
+pub(super) struct BacklogState {
     sent_at: Option<Instant>,
     /// When the peer's last notice expires.
     valid_until: Option<Instant>,
+    /// The peer has few streams left, and there is no memory to allow more.
+    lacks_streams: bool,
 }
 
-impl BacklogNotices {
+/// There is no memory even to let a new stream wait.
+#[derive(Debug, thiserror::Error)]
+#[error("this sidecar is at its memory limit: raise that limit")]
+pub struct BacklogFull;
+
+impl BacklogState {
     pub(super) fn on_notice(&mut self) {
         self.valid_until = Some(Instant::now() + NOTICE_LIFETIME);
     }
 }
 
 impl FlowControl {
-    /// Waits until this process has memory for another stream, and tells the peer meanwhile.
-    /// Also returns if the stream must be discarded.
-    pub async fn wait_for_room(&self) {
-        let mut room = pin!(memory::wait_for_room());
-        while memory::is_full() {
+    /// Whether a new stream must [wait](Self::wait_for_room).
+    pub fn must_queue_streams(&self) -> bool {
+        memory::limit().is_some() && (memory::must_queue() || self.lock().backlog.lacks_streams)
+    }
+
+    /// Waits until this process has memory for another stream, or a slot of its `class`. Tells the
+    /// peer meanwhile.
+    ///
+    /// # Errors
+    /// The stream must be discarded.
+    pub async fn wait_for_room(
+        &self,
+        class: AdmissionClass,
+    ) -> Result<Option<ReserveSlot>, BacklogFull> {
+        let mut admission = pin!(memory::admit_call(class.reserve()));
+        loop {
             self.send_backlog_notice();
-            if self.must_discard_new_streams()
-                || timeout(EXHAUSTION_CHECK_INTERVAL, &mut room).await.is_ok()
-            {
-                return;
+            if self.must_discard_new_streams() {
+                memory::warn_waiting();
+                return class.try_reserve().map(Some).ok_or(BacklogFull);
+            }
+            if let Ok(slot) = timeout(EXHAUSTION_CHECK_INTERVAL, &mut admission).await {
+                return Ok(slot);
             }
         }
     }
 
-    /// Whether there is no memory even for the data of waiting streams. An older peer does not open
-    /// them again, so it is refused as late as possible.
-    pub fn must_discard_new_streams(&self) -> bool {
-        if self.uses_credit { memory::expects_exhaustion() } else { memory::is_exhausted() }
+    /// Whether waiting streams would take the last memory, or the peer's last streams. An older peer
+    /// does not open them again, so it is refused as late as possible.
+    fn must_discard_new_streams(&self) -> bool {
+        if !self.uses_credit {
+            return memory::is_exhausted();
+        }
+        memory::expects_exhaustion() || self.lock().backlog.lacks_streams
+    }
+
+    /// Sets whether the peer's remaining streams are only for calls with a reserve slot.
+    pub fn set_lacks_streams(&self, lacks_streams: bool) {
+        if memory::limit().is_some() {
+            self.lock().backlog.lacks_streams = lacks_streams;
+        }
     }
 
     /// Waits one interval, while the peer lacks streams because of this process's memory.

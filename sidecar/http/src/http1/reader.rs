@@ -65,7 +65,7 @@ impl Http1Reader {
             self.prepare_to_wait();
             return Poll::Pending;
         };
-        ReadPacer::on_read(count);
+        self.pacer.on_read(count);
         self.mid_message |= count > 0;
         self.has_read = true;
         Poll::Ready(Ok(count))

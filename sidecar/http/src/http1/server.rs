@@ -3,6 +3,7 @@
 use super::reader::{Http1Body, Http1Head, Http1Reader, parse_request};
 use super::writer::{self, Http1WriteError, Http1Writer};
 use super::{BodyFraming, Http1Socket, Http1Tunnel, LINGER, PendingUpgrade};
+use crate::admission_class::request_class;
 use crate::app_error::Http1ParseError;
 use crate::head::{ReasonPhrase, ResponseHead, is_bodyless, is_tunnel};
 use crate::headers::{content_length, has_token};
@@ -67,12 +68,14 @@ where
             Ok(None) => return None,
             Err(invalid) => return Some(refuse(&socket, invalid).await),
         };
-        if memory::expects_exhaustion() {
-            let room = memory::wait_for_request_room();
-            Box::pin(tokio::time::timeout(MAX_SILENT_WAIT, room)).await.ok()?;
-        }
-        let _memory = memory::count_call();
         let (request, client) = request;
+        let _slot = if memory::expects_exhaustion() {
+            let class = request_class(&request);
+            Box::pin(timeout(MAX_SILENT_WAIT, memory::admit_request(class))).await.ok()?
+        } else {
+            None
+        };
+        let _memory = memory::count_call();
         let response = {
             // pinned here, because each move would copy this large future
             let handler = pin!(handler(request, client));

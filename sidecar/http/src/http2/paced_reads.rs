@@ -27,7 +27,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for PacedReads<S> {
         ready!(self.pacer.poll_turn(cx));
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.socket).poll_read(cx, buffer))?;
-        ReadPacer::on_read(buffer.filled().len() - before);
+        self.pacer.on_read(buffer.filled().len() - before);
         Poll::Ready(Ok(()))
     }
 }

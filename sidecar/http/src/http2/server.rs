@@ -14,7 +14,7 @@ use crate::head::ResponseHead;
 use crate::interim::{InterimReceiver, InterimSender, interim_channel};
 use crate::refusal::WithholdResponse;
 use bytes::Bytes;
-use causeway_runtime::memory::{count_call, wait_for_room};
+use causeway_runtime::memory::{ReserveSlot, count_call, wait_for_room};
 use h2::server::{Builder, SendResponse};
 use http::{Request, Response};
 use http_body_util::BodyExt;
@@ -77,11 +77,11 @@ where
     let bodies = Arc::<RecvWindowUsage>::default();
     let mut tuner = WindowTuner::new(Arc::clone(&bodies), connection.ping_pong(), stream_window);
     let counter = &cancelled;
-    let start = move |(request, response)| {
+    let start = move |((request, response), slot)| {
         let (interim, interim_rx) = interim_channel();
         let handler = answer(request, interim);
         let cancelled = Arc::clone(counter);
-        tokio::spawn(respond(response, interim_rx, handler, cancelled, limits.send_timeout));
+        tokio::spawn(respond(response, interim_rx, handler, cancelled, limits.send_timeout, slot));
     };
     let mut waiting = RequestQueue::default();
     loop {
@@ -133,6 +133,7 @@ async fn respond<B>(
     handler: impl Future<Output = Response<B>>,
     cancelled: Arc<AtomicU64>,
     send_timeout: Option<Duration>,
+    _slot: Option<ReserveSlot>,
 ) where
     B: Body<Data = Bytes> + Unpin,
     B::Error: ResetCode,

@@ -3,6 +3,7 @@
 use crate::access_log::{AccessLogEntry, grpc_status};
 use crate::inbound::InboundProxy;
 use crate::inbound::http::{RequestFailure, Responder, closed_response};
+use crate::inbound::memory_admission::deferral;
 use crate::inbound::refusal::{StreamRefusal, denial_text};
 use crate::local_response::{ErrorFormat, LocalResponse};
 use crate::peer::StreamPeer;
@@ -180,6 +181,11 @@ impl<'a> StreamResponder<'a> {
             return self.abort(CloseCode::DeadlineExceeded);
         }
         self.respond(LocalResponse::new(reason, &text), text, access).await;
+    }
+
+    /// Returns a request for which there is no memory.
+    pub(super) async fn defer(&mut self) {
+        self.finish_with(deferral(self.peer).to_frame().into_iter().collect()).await;
     }
 
     /// Ends a request whose client has left.

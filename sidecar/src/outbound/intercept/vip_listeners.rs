@@ -9,12 +9,14 @@ pub(crate) use sockets::{InheritedVipSockets, VIP_SOCKET_PREFIX, VipSockets};
 
 use crate::config::IpFamilies;
 use crate::names::{ActiveName, NameObserver, NameTable};
-use crate::outbound::{ConnectionProxy, FlowProxy, OutboundComponents, accept_loop};
+use crate::outbound::{
+    ConnectionProxy, ConnectionSpawner, FlowProxy, OutboundComponents, accept_loop,
+};
 use crate::routing::OutboundRoute;
 use crate::socket_ownership::ListenerTasks;
 use application_ports::ListenAddr;
 use causeway_model::{PortKey, Transport, Vip, VipName, VipRange};
-use causeway_runtime::{InSpan, WorkerPlacement};
+use causeway_runtime::InSpan;
 use causeway_wire::view::ServiceView;
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
@@ -253,7 +255,7 @@ async fn serve(
     addr: SocketAddr,
     name: Weak<ActiveName>,
 ) -> io::Result<()> {
-    let on_accept = |tcp, from, worker: WorkerPlacement| {
+    let on_accept = |tcp, from, worker: ConnectionSpawner| {
         let Some(name) = name.upgrade() else { return ControlFlow::Break(()) };
         let route = OutboundRoute::to(&name, PortKey::tcp(addr.port()));
         if let Some(mut accepted) = outbound.admit(tcp, from, &route) {

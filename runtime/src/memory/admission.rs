@@ -1,0 +1,84 @@
+//! Delays new work near the memory limit, in the order of its arrival.
+
+use super::pressure::{
+    READING_LIFETIME, expects_exhaustion, is_at_hard_limit, is_critical, is_full, warn_waiting,
+};
+use super::reserve::{AdmissionClass, ReserveSlot, task_has_slot};
+use std::time::Duration;
+use tokio::sync::Mutex;
+use tokio::time::sleep;
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+static CALL_QUEUE: Mutex<()> = Mutex::const_new(());
+
+/// Whether a new connection or stream must [wait](admit_call): memory is full, or others wait.
+pub fn must_queue() -> bool {
+    is_critical() && (is_full() || CALL_QUEUE.try_lock().is_err())
+}
+
+/// Waits until there is memory for a connection or stream, or until it gets its `slot`. The caller
+/// must [count](super::count_call) it at once.
+pub async fn admit_call(slot: impl Future<Output = ReserveSlot>) -> Option<ReserveSlot> {
+    let in_turn = async {
+        let _turn = CALL_QUEUE.lock().await;
+        wait_while_full().await;
+    };
+    tokio::select! {
+        biased;
+        () = in_turn => None,
+        slot = slot => Some(slot),
+    }
+}
+
+/// Admits a connection that cannot wait for its turn, because the process will exit.
+pub async fn admit_during_drain() -> ReserveSlot {
+    // the previous connection allocates first
+    sleep(READING_LIFETIME).await;
+    while is_at_hard_limit() {
+        sleep(CHECK_INTERVAL).await;
+    }
+    ReserveSlot::extra()
+}
+
+/// Waits for memory before a step that allocates much at once, unless the task has a reserve slot.
+pub async fn wait_for_room() {
+    if is_full() && !task_has_slot() {
+        Box::pin(wait_for_allocation_turn()).await;
+    }
+}
+
+async fn wait_for_allocation_turn() {
+    static QUEUE: Mutex<()> = Mutex::const_new(());
+    let _turn = QUEUE.lock().await;
+    // the previous waiter allocates first
+    sleep(READING_LIFETIME).await;
+    wait_while_full().await;
+}
+
+async fn wait_while_full() {
+    while is_full() {
+        warn_waiting();
+        sleep(CHECK_INTERVAL).await;
+    }
+}
+
+/// Waits until a request on an open connection has its turn, or a slot of its `class`.
+pub async fn admit_request(class: AdmissionClass) -> Option<ReserveSlot> {
+    tokio::select! {
+        biased;
+        () = wait_for_request_room() => None,
+        slot = class.reserve() => Some(slot),
+    }
+}
+
+/// Waits for the turn of such a request. Idle connections may keep the memory full, so it has a
+/// higher threshold.
+pub async fn wait_for_request_room() {
+    static QUEUE: Mutex<()> = Mutex::const_new(());
+    let _turn = QUEUE.lock().await;
+    while expects_exhaustion() {
+        warn_waiting();
+        sleep(CHECK_INTERVAL).await;
+    }
+}

@@ -1,0 +1,123 @@
+"""Stalled transfers fill a memory limit. Other calls must not wait for them."""
+
+import socket
+import statistics
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from threading import Thread
+
+import slow_http2
+from sharing import limited_sidecar, linked, private_mib
+from sites import APPLICATION
+from system import expect, new_socket, wait_for
+from traffic import MESH_PORT, SERVER_PORT, connect, http_get
+
+MEMORY_LIMIT = 48 << 20
+ENDLESS_BODY = b"Content-Length: 1000000000\r\n\r\n"
+CHUNK = bytes(64 << 10)
+# that still start after the first has had to wait
+EXCESS_CONNECTIONS = 250
+HELD: list[socket.socket] = []
+
+
+def use_small_buffers(connection: socket.socket) -> socket.socket:
+    """TCP's memory is shared with the whole machine."""
+    for option in (socket.SO_RCVBUF, socket.SO_SNDBUF):
+        connection.setsockopt(socket.SOL_SOCKET, option, 32 << 10)
+    return connection
+
+
+def send_endlessly(connection: socket.socket, head: bytes) -> None:
+    with suppress(OSError):
+        connection.sendall(head + ENDLESS_BODY + CHUNK)
+        while True:
+            connection.sendall(CHUNK)
+
+
+def answer(connection: socket.socket) -> None:
+    """Never reads an upload."""
+    HELD.append(connection)
+    if connection.recv(3, socket.MSG_PEEK) == b"PRI":
+        slow_http2.answer(connection, {})
+    while (head := connection.recv(4096)).startswith(b"GET"):
+        if b"/films/" in head:
+            send_endlessly(connection, b"HTTP/1.1 200 OK\r\n")
+        else:
+            connection.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok")
+
+
+def serve(host: str) -> None:
+    listener = use_small_buffers(new_socket(host))
+    listener.bind(("", SERVER_PORT))
+    listener.listen(1024)
+
+    def accept() -> None:
+        while True:
+            Thread(target=answer, args=listener.accept()[:1], daemon=True).start()
+
+    Thread(target=accept, daemon=True).start()
+
+
+def start_upload(host: str) -> None:
+    connection = use_small_buffers(connect(host, 120))
+    head = b"POST / HTTP/1.1\r\nHost: app\r\n"
+    Thread(target=send_endlessly, args=(connection, head), daemon=True).start()
+
+
+def start_download(host: str) -> None:
+    connection = use_small_buffers(connect(host, 120))
+    HELD.append(connection)
+    connection.sendall(b"GET /films/%d HTTP/1.1\r\nHost: app\r\n\r\n" % len(HELD))
+
+
+def call_ms(host: str) -> float:
+    """One call with each HTTP version, on new connections."""
+    began = time.monotonic()
+    expect((text := http_get(host, MESH_PORT, "/")) == "ok", text)
+    slow_http2.get(host)
+    return (time.monotonic() - began) * 500
+
+
+def test(role: str, start_transfer: Callable[[str], None]) -> None:
+    a, b, _line = linked(1000, 4)
+    serve(b.client)
+    server = partial(b.start_server, "http")
+    client = partial(a.start_client, APPLICATION, "b")
+    limited, start_limited, start_other = {
+        "client": (a, client, server),
+        "ingress": (a, partial(a.start_ingress, "b"), server),
+        "server": (b, server, client),
+    }[role]
+    start_other()
+    with limited_sidecar(limited, start_limited, MEMORY_LIMIT):
+        wait_for("the first call", partial(call_ms, a.client))
+        connections = excess = 0
+        times = []
+        while excess < EXCESS_CONNECTIONS:
+            expect(connections < 5000, "the memory does not fill")
+            for _ in range(5):
+                start_transfer(a.client)
+            connections += 5
+            times.append(call_ms(a.client))
+            if "new calls wait" in Path(f"{limited.client}.log").read_text():
+                excess += 5
+        times.extend(call_ms(a.client) for _ in range(100))
+        print(
+            f"beside {connections} connections in {private_mib(limited)} MiB, calls took "
+            f"{statistics.median(times[-100:]):.0f} ms, at most {max(times):.0f} ms"
+        )
+
+
+TRANSFERS: dict[str, Callable[[str], None]] = {
+    "uploads": start_upload,
+    "streams": partial(slow_http2.start_uploads, count=4),
+    "downloads": start_download,
+}
+SCENARIOS: dict[str, Callable[[], None]] = {
+    f"stalled-{name}-{role}": partial(test, role, start)
+    for name, start in TRANSFERS.items()
+    for role in ("client", "ingress", "server")
+}
