@@ -9,7 +9,8 @@ mod read_pacer;
 mod reserve;
 
 pub use admission::{
-    admit_call, admit_during_drain, admit_request, must_queue, wait_for_request_room, wait_for_room,
+    admit_call, admit_during_drain, admit_handshake, admit_request, must_delay_handshake,
+    must_queue, wait_for_request_room,
 };
 pub use allocator::{fix_thresholds, trim};
 pub use call_growth::{CallMemoryGuard, count_call};

@@ -18,9 +18,12 @@ from traffic import MESH_PORT, SERVER_PORT, connect, http_get
 MEMORY_LIMIT = 48 << 20
 ENDLESS_BODY = b"Content-Length: 1000000000\r\n\r\n"
 CHUNK = bytes(64 << 10)
-# that still start after the first has had to wait
-EXCESS_CONNECTIONS = 250
-HELD: list[socket.socket] = []
+# how many transfers wait, and for how long none of them starts once the memory is full
+EXCESS_TRANSFERS = 200
+STANDSTILL_SECONDS = 5
+# the transfers that have reached the application, by connection and stream
+ARRIVED: dict[tuple[socket.socket, int], int] = {}
+DOWNLOADS: list[socket.socket] = []
 
 
 def use_small_buffers(connection: socket.socket) -> socket.socket:
@@ -39,14 +42,14 @@ def send_endlessly(connection: socket.socket, head: bytes) -> None:
 
 def answer(connection: socket.socket) -> None:
     """Never reads an upload."""
-    HELD.append(connection)
     if connection.recv(3, socket.MSG_PEEK) == b"PRI":
-        slow_http2.answer(connection, {})
-    while (head := connection.recv(4096)).startswith(b"GET"):
-        if b"/films/" in head:
-            send_endlessly(connection, b"HTTP/1.1 200 OK\r\n")
-        else:
-            connection.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok")
+        slow_http2.answer(connection, ARRIVED)
+    while (head := connection.recv(4096)).startswith(b"GET / "):
+        connection.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok")
+    if head:
+        ARRIVED[connection, 0] = len(head)
+    if head.startswith(b"GET"):
+        send_endlessly(connection, b"HTTP/1.1 200 OK\r\n")
 
 
 def serve(host: str) -> None:
@@ -69,8 +72,8 @@ def start_upload(host: str) -> None:
 
 def start_download(host: str) -> None:
     connection = use_small_buffers(connect(host, 120))
-    HELD.append(connection)
-    connection.sendall(b"GET /films/%d HTTP/1.1\r\nHost: app\r\n\r\n" % len(HELD))
+    DOWNLOADS.append(connection)
+    connection.sendall(b"GET /films/%d HTTP/1.1\r\nHost: app\r\n\r\n" % len(DOWNLOADS))
 
 
 def call_ms(host: str) -> float:
@@ -81,7 +84,7 @@ def call_ms(host: str) -> float:
     return (time.monotonic() - began) * 500
 
 
-def test(role: str, start_transfer: Callable[[str], None]) -> None:
+def test(role: str, start_connection: Callable[[str], None], streams: int) -> None:
     a, b, _line = linked(1000, 4)
     serve(b.client)
     server = partial(b.start_server, "http")
@@ -94,30 +97,33 @@ def test(role: str, start_transfer: Callable[[str], None]) -> None:
     start_other()
     with limited_sidecar(limited, start_limited, MEMORY_LIMIT):
         wait_for("the first call", partial(call_ms, a.client))
-        connections = excess = 0
+        started = calls_since_start = 0
+        last_start = time.monotonic()
         times = []
-        while excess < EXCESS_CONNECTIONS:
-            expect(connections < 5000, "the memory does not fill")
-            for _ in range(5):
-                start_transfer(a.client)
-            connections += 5
+        while time.monotonic() < last_start + STANDSTILL_SECONDS or calls_since_start < 50:
+            expect(started < 10_000, "the memory does not fill")
+            for _ in range(min(10, (len(ARRIVED) + EXCESS_TRANSFERS - started) // streams)):
+                start_connection(a.client)
+                started += streams
+                last_start = time.monotonic()
+                calls_since_start = 0
+            calls_since_start += 1
             times.append(call_ms(a.client))
-            if "new calls wait" in Path(f"{limited.client}.log").read_text():
-                excess += 5
-        times.extend(call_ms(a.client) for _ in range(100))
+        expect("new calls wait" in Path(f"{limited.client}.log").read_text(), "no warning")
         print(
-            f"beside {connections} connections in {private_mib(limited)} MiB, calls took "
-            f"{statistics.median(times[-100:]):.0f} ms, at most {max(times):.0f} ms"
+            f"beside {len(ARRIVED)} transfers in {private_mib(limited)} MiB, calls took "
+            f"{statistics.median(times[-20:]):.0f} ms, at most {max(times):.0f} ms"
         )
 
 
-TRANSFERS: dict[str, Callable[[str], None]] = {
-    "uploads": start_upload,
-    "streams": partial(slow_http2.start_uploads, count=4),
-    "downloads": start_download,
+# what opens a connection, and its number of transfers
+TRANSFERS: dict[str, tuple[Callable[[str], None], int]] = {
+    "uploads": (start_upload, 1),
+    "streams": (partial(slow_http2.start_uploads, count=4), 4),
+    "downloads": (start_download, 1),
 }
 SCENARIOS: dict[str, Callable[[], None]] = {
-    f"stalled-{name}-{role}": partial(test, role, start)
-    for name, start in TRANSFERS.items()
+    f"stalled-{name}-{role}": partial(test, role, *load)
+    for name, load in TRANSFERS.items()
     for role in ("client", "ingress", "server")
 }

@@ -24,9 +24,16 @@ pub async fn admit_call(slot: impl Future<Output = ReserveSlot>) -> Option<Reser
         let _turn = CALL_QUEUE.lock().await;
         wait_while_full().await;
     };
+    turn_or_slot(in_turn, slot).await
+}
+
+async fn turn_or_slot(
+    turn: impl Future<Output = ()>,
+    slot: impl Future<Output = ReserveSlot>,
+) -> Option<ReserveSlot> {
     tokio::select! {
         biased;
-        () = in_turn => None,
+        () = turn => None,
         slot = slot => Some(slot),
     }
 }
@@ -41,11 +48,14 @@ pub async fn admit_during_drain() -> ReserveSlot {
     ReserveSlot::extra()
 }
 
-/// Waits for memory before a step that allocates much at once, unless the task has a reserve slot.
-pub async fn wait_for_room() {
-    if is_full() && !task_has_slot() {
-        Box::pin(wait_for_allocation_turn()).await;
-    }
+/// Whether a connection that was admitted must [wait](admit_handshake) again before its handshake.
+pub fn must_delay_handshake() -> bool {
+    is_full() && !task_has_slot()
+}
+
+/// Waits until there is memory for a handshake that allocates much at once, or for its `slot`.
+pub async fn admit_handshake(slot: impl Future<Output = ReserveSlot>) -> Option<ReserveSlot> {
+    turn_or_slot(wait_for_allocation_turn(), slot).await
 }
 
 async fn wait_for_allocation_turn() {
@@ -65,11 +75,7 @@ async fn wait_while_full() {
 
 /// Waits until a request on an open connection has its turn, or a slot of its `class`.
 pub async fn admit_request(class: AdmissionClass) -> Option<ReserveSlot> {
-    tokio::select! {
-        biased;
-        () = wait_for_request_room() => None,
-        slot = class.reserve() => Some(slot),
-    }
+    turn_or_slot(wait_for_request_room(), class.reserve()).await
 }
 
 /// Waits for the turn of such a request. Idle connections may keep the memory full, so it has a

@@ -82,7 +82,7 @@ impl ReserveSlot {
         Self { _holders: Arc::default() }
     }
 
-    /// Holds the slot during `task`, which then does not [wait for room](super::wait_for_room).
+    /// Holds the slot during `task`, whose handshake then needs no other.
     pub fn scope<F: Future>(self, task: F) -> impl Future<Output = F::Output> {
         TASK_SLOT.scope(self, task)
     }

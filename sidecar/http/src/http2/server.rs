@@ -14,7 +14,7 @@ use crate::head::ResponseHead;
 use crate::interim::{InterimReceiver, InterimSender, interim_channel};
 use crate::refusal::WithholdResponse;
 use bytes::Bytes;
-use causeway_runtime::memory::{ReserveSlot, count_call, wait_for_room};
+use causeway_runtime::memory::{ReserveSlot, admit_handshake, count_call, must_delay_handshake};
 use h2::server::{Builder, SendResponse};
 use http::{Request, Response};
 use http_body_util::BodyExt;
@@ -49,12 +49,16 @@ where
 {
     let mut stop = pin!(stop);
     let mut ends = false;
+    let mut io = PacedReads::new(io);
     // h2 reads a client's initial windows at once, whatever the settings say
-    tokio::select! {
-        biased;
-        () = wait_for_room() => {}
-        () = &mut stop => return Ok(()),
-    }
+    let _slot = if must_delay_handshake() {
+        tokio::select! {
+            slot = Box::pin(admit_handshake(io.reserve_slot())) => slot,
+            () = &mut stop => return Ok(()),
+        }
+    } else {
+        None
+    };
     let stream_window = first_window();
     let mut builder = Builder::new();
     builder
@@ -64,7 +68,7 @@ where
     builder.max_header_list_size(MAX_HEADER_LIST_SIZE).max_concurrent_streams(limits.max_streams);
     let handshake = tokio::select! {
         biased;
-        handshake = timeout(HEADER_TIMEOUT, builder.handshake(PacedReads::new(io))) => handshake,
+        handshake = timeout(HEADER_TIMEOUT, builder.handshake(io)) => handshake,
         () = &mut stop => return Ok(()),
     };
     let Ok(connection) = handshake else {
