@@ -19,7 +19,7 @@ pub use pressure::{
     expects_exhaustion, has_room_for, is_at_hard_limit, is_critical, is_exhausted, is_full,
     is_short, warn_waiting,
 };
-pub use read_pacer::ReadPacer;
+pub use read_pacer::{ReadPacer, unread_bytes, was_pacing_within};
 pub use reserve::{AdmissionClass, ReserveSlot};
 
 use crate::clock::next_tick;

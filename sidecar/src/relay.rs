@@ -454,8 +454,9 @@ async fn read_tcp(tcp: &TcpStream) -> io::Result<Bytes> {
 pub(crate) async fn read_tcp_up_to(tcp: &TcpStream, most: usize) -> io::Result<Bytes> {
     loop {
         tcp.readable().await?;
-        let mut pacer = memory::ReadPacer::for_one_read(tcp);
-        let allowed = std::future::poll_fn(|cx| pacer.poll_turn(cx)).await;
+        let mut pacer = memory::ReadPacer::default();
+        let allowed =
+            std::future::poll_fn(|cx| pacer.poll_turn(cx, || memory::unread_bytes(tcp))).await;
         match try_read_slab(tcp, most.min(allowed)) {
             Err(error) if should_retry(&error) => {}
             result => return result.inspect(|data| pacer.on_read(data.len())),

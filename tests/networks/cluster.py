@@ -98,7 +98,8 @@ class Cluster:
         self._start(
             APPLICATION,
             f"""ingress --zone z1 --token-file {self._token("--account ingress")}
-            --max-per-client 10000 --http 127.0.0.1:{traffic.MESH_PORT}=app-{peer}.test:80""",
+            --max-per-client 10000 --client-timeout 15m
+            --http 127.0.0.1:{traffic.MESH_PORT}=app-{peer}.test:80""",
         )
 
     def accept(self, inviter: "Cluster", transit: bool = False) -> None:

@@ -79,12 +79,15 @@ pub async fn admit_request(class: AdmissionClass) -> Option<ReserveSlot> {
 }
 
 /// Waits for the turn of such a request. Idle connections may keep the memory full, so it has a
-/// higher threshold.
+/// higher threshold, above which a few requests still start.
 pub async fn wait_for_request_room() {
     static QUEUE: Mutex<()> = Mutex::const_new(());
     let _turn = QUEUE.lock().await;
     while expects_exhaustion() {
         warn_waiting();
         sleep(CHECK_INTERVAL).await;
+        if !is_at_hard_limit() {
+            break;
+        }
     }
 }

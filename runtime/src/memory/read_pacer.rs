@@ -17,13 +17,24 @@ const TIME_PER_BYTE: Duration = Duration::from_nanos(125);
 const MAX_HALVINGS: u64 = 8;
 /// How often a waiting socket checks, and how far reads may be ahead of their rate.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
-/// A socket with this much in one read probably carries a transfer.
+/// A socket with this much unread, or in its last read, probably carries a transfer.
 const BULK_READ_BYTES: usize = 2 << 10;
 
 /// The time until which past reads have used up the rate. Short messages have their own, so that
 /// they do not wait behind transfers.
 static BULK_USED_UNTIL: Mutex<Option<Instant>> = Mutex::new(None);
 static SHORT_USED_UNTIL: Mutex<Option<Instant>> = Mutex::new(None);
+
+/// The bytes that wait in the receive buffer of `socket`.
+pub fn unread_bytes<S: AsFd>(socket: &S) -> usize {
+    ioctl_fionread(socket).map_or(0, |bytes| usize::try_from(bytes).unwrap_or(usize::MAX))
+}
+
+/// Whether transfers were paced in the last `period`, so that a pause may not be their sender's.
+pub fn was_pacing_within(period: Duration) -> bool {
+    let until = *BULK_USED_UNTIL.lock().unwrap_or_else(PoisonError::into_inner);
+    until.is_some_and(|until| until.elapsed() < period)
+}
 
 /// Paces the reads of one socket.
 #[derive(Debug, Default)]
@@ -33,18 +44,13 @@ pub struct ReadPacer {
 }
 
 impl ReadPacer {
-    /// A pacer for a single read of `socket`.
-    pub fn for_one_read(socket: impl AsFd) -> Self {
-        let is_bulk = excess_percent().is_some()
-            && ioctl_fionread(socket).is_ok_and(|bytes| bytes >= BULK_READ_BYTES as u64);
-        Self { timer: None, is_bulk }
-    }
-
-    /// Waits until the socket may be read, and returns the most bytes to read.
-    pub fn poll_turn(&mut self, cx: &mut Context<'_>) -> Poll<usize> {
-        while excess_percent().is_some()
-            && *self.used_until() > Some(Instant::now() + CHECK_INTERVAL)
-        {
+    /// Waits until a socket with `unread` bytes may be read, and returns the most bytes to read.
+    pub fn poll_turn(&mut self, cx: &mut Context<'_>, unread: impl Fn() -> usize) -> Poll<usize> {
+        while excess_percent().is_some() {
+            self.is_bulk = self.is_bulk || unread() >= BULK_READ_BYTES;
+            if *self.used_until() <= Some(Instant::now() + CHECK_INTERVAL) {
+                break;
+            }
             let timer = self.timer.get_or_insert_with(|| Box::pin(sleep(CHECK_INTERVAL)));
             ready!(timer.as_mut().poll(cx));
             self.timer = None;

@@ -41,6 +41,7 @@ use causeway_model::{Protocol, ReasonCode, SpiffeId, WorkloadId};
 use causeway_policy::route::{Deadline, time_left};
 use causeway_runtime::InSpan;
 use causeway_runtime::clock::since_epoch;
+use causeway_runtime::memory::unread_bytes;
 use client_connection::ClientConnection;
 use error_response::{failure_response, invalid_body_response, read_denial_text, refuse_request};
 use exchange::{HeadWithDeadline, ReceivedResponse, RequestOpener, RequestSender};
@@ -183,10 +184,13 @@ impl RequestProxy {
                 () = &mut stop => return None,
             };
             if http2 {
-                let served =
-                    serve_http2(tcp, Http2Limits::APPLICATION, stop, |request, interim| {
-                        handle(request, interim, None, None)
-                    });
+                let served = serve_http2(
+                    tcp,
+                    unread_bytes,
+                    Http2Limits::APPLICATION,
+                    stop,
+                    |request, interim| handle(request, interim, None, None),
+                );
                 let error = served.await.err().filter(|error| error.is_library())?;
                 let text = format!("cannot parse a request: {error}");
                 return Some(HttpRefusal { reason: ReasonCode::BadRequest, text });

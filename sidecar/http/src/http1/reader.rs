@@ -6,7 +6,7 @@ use crate::head::{MAX_HEADER_COUNT, ReasonPhrase, is_bodyless};
 use crate::headers::{has_token, is_coding, parse_length, tokens};
 use crate::request_target::{RawTarget, forwarded_target, normalize_target};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use causeway_runtime::memory::ReadPacer;
+use causeway_runtime::memory::{ReadPacer, unread_bytes};
 use http::header::{CONNECTION, CONTENT_LENGTH, TRANSFER_ENCODING};
 use http::uri::PathAndQuery;
 use http::{
@@ -72,7 +72,7 @@ impl Http1Reader {
     }
 
     fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
-        let most = ready!(self.pacer.poll_turn(cx));
+        let most = ready!(self.pacer.poll_turn(cx, || unread_bytes(&self.socket.tcp)));
         if self.mid_message && self.socket.layer.is_none() {
             ready!(self.socket.tcp.poll_read_ready(cx))?;
             self.buffer.reserve(READ_SIZE.min(most));

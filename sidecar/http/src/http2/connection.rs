@@ -5,6 +5,7 @@ use super::paced_reads::PacedReads;
 use super::window_tuner::{RecvWindowUsage, WindowTuner, first_window};
 use super::{CONNECTION_WINDOW, MAX_HEADER_LIST_SIZE};
 use bytes::Bytes;
+use causeway_runtime::memory::unread_bytes;
 use h2::client::{Builder, SendRequest};
 use parking_lot::Mutex;
 use std::future::poll_fn;
@@ -12,6 +13,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -97,7 +99,7 @@ impl Http2Connection {
         builder
             .max_concurrent_reset_streams(MAX_RESET_STREAMS)
             .max_local_error_reset_streams(Some(MAX_LATE_FRAMES));
-        let (sender, connection) = builder.handshake(PacedReads::new(tcp)).await?;
+        let (sender, connection) = builder.handshake(PacedReads::new(tcp, unread_bytes)).await?;
         let (state, mut update) = watch::channel(Http2ConnectionState::New);
         let shared = Http2Shared {
             state,
@@ -164,7 +166,7 @@ impl Http2Shared {
 
 /// Drives `connection` to completion and publishes its state.
 async fn drive(
-    mut connection: h2::client::Connection<PacedReads<TcpStream>, Bytes>,
+    mut connection: h2::client::Connection<impl AsyncRead + AsyncWrite + Unpin, Bytes>,
     shared: Arc<Http2Shared>,
     window: u32,
     _guard: impl Send + 'static,

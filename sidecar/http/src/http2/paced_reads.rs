@@ -1,57 +1,46 @@
 //! Reads slowly while memory is exhausted, because HTTP/2 cannot take back credit that is in use.
 
-use bytes::BytesMut;
 use causeway_runtime::memory::{AdmissionClass, ReadPacer, ReserveSlot};
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
-use tokio::time::timeout;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::sleep;
 
-const READ_AHEAD_BYTES: usize = 4 << 10;
-const READ_AHEAD_TIME: Duration = Duration::from_millis(20);
+/// A client that sends this much in that time is uploading.
+const UPLOAD_BYTES: usize = 4 << 10;
+const CLASSIFICATION_DELAY: Duration = Duration::from_millis(20);
 
 /// The socket of an HTTP/2 connection.
-pub(super) struct PacedReads<S> {
+pub(super) struct PacedReads<S, U> {
     socket: S,
+    /// Returns the bytes that wait in the kernel.
+    unread_bytes: U,
     pacer: ReadPacer,
-    read_ahead: BytesMut,
 }
 
-impl<S> PacedReads<S> {
-    pub(super) fn new(socket: S) -> Self {
-        Self { socket, pacer: ReadPacer::default(), read_ahead: BytesMut::new() }
+impl<S, U: Fn(&S) -> usize> PacedReads<S, U> {
+    pub(super) fn new(socket: S, unread_bytes: U) -> Self {
+        Self { socket, unread_bytes, pacer: ReadPacer::default() }
     }
-}
 
-impl<S: AsyncRead + Unpin> PacedReads<S> {
     /// Waits for a reserve slot. Clients that begin with much data have their own class.
     pub(super) async fn reserve_slot(&mut self) -> ReserveSlot {
-        self.read_ahead.reserve(READ_AHEAD_BYTES);
-        let read = async {
-            // the handshake finds an error again
-            while self.read_ahead.len() < READ_AHEAD_BYTES
-                && matches!(self.socket.read_buf(&mut self.read_ahead).await, Ok(1..))
-            {}
-        };
-        let is_upload = timeout(READ_AHEAD_TIME, read).await.is_ok();
+        sleep(CLASSIFICATION_DELAY).await;
+        let is_upload = (self.unread_bytes)(&self.socket) >= UPLOAD_BYTES;
         AdmissionClass::for_connection(is_upload).reserve().await
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for PacedReads<S> {
+impl<S: AsyncRead + Unpin, U: Fn(&S) -> usize + Unpin> AsyncRead for PacedReads<S, U> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if !self.read_ahead.is_empty() {
-            let count = self.read_ahead.len().min(buffer.remaining());
-            buffer.put_slice(&self.read_ahead.split_to(count));
-            return Poll::Ready(Ok(()));
-        }
-        ready!(self.pacer.poll_turn(cx));
+        let Self { socket, unread_bytes, pacer } = &mut *self;
+        ready!(pacer.poll_turn(cx, || unread_bytes(socket)));
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.socket).poll_read(cx, buffer))?;
         self.pacer.on_read(buffer.filled().len() - before);
@@ -59,7 +48,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for PacedReads<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for PacedReads<S> {
+impl<S: AsyncWrite + Unpin, U: Unpin> AsyncWrite for PacedReads<S, U> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,

@@ -14,7 +14,9 @@ use crate::head::ResponseHead;
 use crate::interim::{InterimReceiver, InterimSender, interim_channel};
 use crate::refusal::WithholdResponse;
 use bytes::Bytes;
-use causeway_runtime::memory::{ReserveSlot, admit_handshake, count_call, must_delay_handshake};
+use causeway_runtime::memory::{
+    CallMemoryGuard, ReserveSlot, admit_handshake, count_call, must_delay_handshake,
+};
 use h2::server::{Builder, SendResponse};
 use http::{Request, Response};
 use http_body_util::BodyExt;
@@ -32,12 +34,13 @@ use tokio::time::timeout;
 pub struct ResetStream(pub u32);
 
 /// Serves the requests on `io`, and accepts no more once `stop` resolves. The handler gets a sender
-/// for interim responses.
+/// for interim responses. `unread_bytes` tells how much waits in the kernel.
 ///
 /// # Errors
 /// The application violated the protocol, or the connection failed.
-pub async fn serve<F, B>(
-    io: impl AsyncRead + AsyncWrite + Unpin,
+pub async fn serve<S: AsyncRead + AsyncWrite + Unpin, F, B>(
+    io: S,
+    unread_bytes: impl Fn(&S) -> usize + Unpin,
     limits: Http2Limits,
     stop: impl Future<Output = ()>,
     answer: impl Fn(Request<AppBody>, InterimSender) -> F,
@@ -49,7 +52,7 @@ where
 {
     let mut stop = pin!(stop);
     let mut ends = false;
-    let mut io = PacedReads::new(io);
+    let mut io = PacedReads::new(io, unread_bytes);
     // h2 reads a client's initial windows at once, whatever the settings say
     let _slot = if must_delay_handshake() {
         tokio::select! {
@@ -85,7 +88,16 @@ where
         let (interim, interim_rx) = interim_channel();
         let handler = answer(request, interim);
         let cancelled = Arc::clone(counter);
-        tokio::spawn(respond(response, interim_rx, handler, cancelled, limits.send_timeout, slot));
+        // counted here, because many more calls may be admitted before the task runs
+        let memory = (count_call(), slot);
+        tokio::spawn(respond(
+            response,
+            interim_rx,
+            handler,
+            cancelled,
+            limits.send_timeout,
+            memory,
+        ));
     };
     let mut waiting = RequestQueue::default();
     loop {
@@ -137,12 +149,11 @@ async fn respond<B>(
     handler: impl Future<Output = Response<B>>,
     cancelled: Arc<AtomicU64>,
     send_timeout: Option<Duration>,
-    _slot: Option<ReserveSlot>,
+    _memory: (Option<CallMemoryGuard>, Option<ReserveSlot>),
 ) where
     B: Body<Data = Bytes> + Unpin,
     B::Error: ResetCode,
 {
-    let _memory = count_call();
     let mut handler = pin!(handler);
     let response = loop {
         tokio::select! {

@@ -9,6 +9,7 @@ use crate::outbound::LATE_REQUEST_TIMEOUT;
 use crate::relay::reset_tcp;
 use causeway_http::{HEADER_TIMEOUT, Http2Limits, HttpRefusal, serve_http1, serve_http2};
 use causeway_model::ReasonCode;
+use causeway_runtime::memory::unread_bytes;
 use socket2::SockRef;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -92,7 +93,7 @@ async fn serve_streams(
     let io = SockRef::from(tcp).try_clone().and_then(|socket| TcpStream::from_std(socket.into()));
     let io = io.map_err(|error| overloaded(error.to_string()))?;
     let respond = |request, interim| Arc::clone(session).respond(request, interim, None);
-    match serve_http2(io, Http2Limits::APPLICATION, stop, respond).await {
+    match serve_http2(io, unread_bytes, Http2Limits::APPLICATION, stop, respond).await {
         Err(error) if error.is_library() => {
             Err(HttpRefusal { reason: ReasonCode::BadRequest, text: error.to_string() })
         }

@@ -12,6 +12,7 @@ use causeway_http::{
     AppBody, Http2Limits, HttpRefusal, RefusingHop, ResetStream, serve_http1, serve_http2,
 };
 use causeway_model::ReasonCode;
+use causeway_runtime::memory::unread_bytes;
 use causeway_wire::CloseCode;
 use http::header::CONNECTION;
 use http::{HeaderValue, Request, Response};
@@ -140,8 +141,10 @@ pub(in crate::outbound) async fn refuse_with_response(
     let served = async {
         if is_http2(&tcp).await {
             drop(
-                serve_http2(tcp, Http2Limits::APPLICATION, stop, |request, _| respond(request))
-                    .await,
+                serve_http2(tcp, unread_bytes, Http2Limits::APPLICATION, stop, |request, _| {
+                    respond(request)
+                })
+                .await,
             );
         } else {
             serve_http1(Arc::new(tcp).into(), stop, |request, _| respond(request)).await;

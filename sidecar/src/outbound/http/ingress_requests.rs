@@ -17,6 +17,8 @@ use causeway_http::{
     refusal_reason, serve_http1, serve_http2,
 };
 use causeway_model::ReasonCode;
+use causeway_runtime::memory::{self, unread_bytes};
+use causeway_wire::view::MAX_SILENT_WAIT;
 use http::header::{CONNECTION, CONTENT_LENGTH};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
 use std::pin::pin;
@@ -64,7 +66,8 @@ impl RequestProxy {
         let served = async {
             if version == Version::HTTP_2 {
                 let limits = Http2Limits::outside(settings.client_timeout.get());
-                let served = serve_http2(io, limits, stop, |request, interim| {
+                let unread = |_: &_| unread_bytes(&client.tcp);
+                let served = serve_http2(io, unread, limits, stop, |request, interim| {
                     handle(request, interim, None, None)
                 });
                 let error =
@@ -81,8 +84,10 @@ impl RequestProxy {
             });
             connection.serve(&client.tcp, pin!(served)).await
         };
+        // a request that waits for memory has not begun
+        let memory_wait = if memory::limit().is_some() { MAX_SILENT_WAIT } else { Duration::ZERO };
         // an HTTP/2 client can ignore the request to close
-        let overdue = pin!(requests.idle(keep_alive + 2 * HEADER_TIMEOUT));
+        let overdue = pin!(requests.idle(keep_alive + 2 * HEADER_TIMEOUT + memory_wait));
         tokio::select! {
             biased;
             refusal = served => refusal.map_or(Ok(()), Err),

@@ -37,14 +37,20 @@ async fn connect() -> SendRequest<Bytes> {
     delay(from_client, to_server);
     delay(from_server, to_client);
     let limits = Http2Limits::outside(Duration::from_secs(30));
-    tokio::spawn(serve_http2(server, limits, std::future::pending(), |request, _| async {
-        if request.method() == "PUT" {
-            std::future::pending::<()>().await;
-        }
-        let mut body = request.into_body();
-        while body.frame().await.is_some() {}
-        Response::new(body)
-    }));
+    tokio::spawn(serve_http2(
+        server,
+        |_| 0,
+        limits,
+        std::future::pending(),
+        |request, _| async {
+            if request.method() == "PUT" {
+                std::future::pending::<()>().await;
+            }
+            let mut body = request.into_body();
+            while body.frame().await.is_some() {}
+            Response::new(body)
+        },
+    ));
     let (sender, connection) = h2::client::handshake(client).await.unwrap();
     tokio::spawn(connection);
     sender
