@@ -55,6 +55,8 @@ pub struct ControllerConfig {
     pub persistent: bool,
     /// Whether nodes run an agent that installs capture rules for unprivileged pods.
     pub agents: bool,
+    /// The same setting as that of the gateways.
+    pub defaults: causeway_model::Defaults,
     /// Whether backends of routes in other namespaces need a ReferenceGrant.
     pub reference_grants: GrantPolicy,
     /// Whether NetworkPolicies are enforced on calls through the mesh, or only reported.

@@ -95,6 +95,9 @@ struct ControllerRunArgs {
     /// Nodes run an agent that installs capture rules for unprivileged pods
     #[arg(long)]
     agents: bool,
+    /// The same setting as that of the gateways: 0.2 or 0.3
+    #[arg(long, default_value_t)]
+    defaults: causeway_model::Defaults,
     /// Whether backends of routes in other namespaces need a ReferenceGrant
     #[arg(long, value_enum, default_value = "ignore")]
     reference_grants: GrantPolicy,
@@ -177,6 +180,7 @@ fn run(args: ControllerRunArgs) -> Result<(), ControllerError> {
     let config = ControllerConfig {
         context: args.context,
         token_file: args.token_file,
+        defaults: args.defaults,
         reference_grants: args.reference_grants,
         ips: args.common.pod_ips.clone(),
         sidecar,

@@ -282,6 +282,7 @@ async fn start(
         sidecar,
         seal_key_file,
         persistent: config.persistent,
+        defaults: config.defaults,
         reference_grants: config.reference_grants,
     };
     Box::pin(leader::run(&leader, ingress.as_ref(), tasks.cancelled())).await;

@@ -28,6 +28,7 @@ pub(crate) struct LeaderContext {
     pub(crate) seal_key_file: PathBuf,
     /// Whether gateways keep their data when their pods are replaced.
     pub(crate) persistent: bool,
+    pub(crate) defaults: causeway_model::Defaults,
     /// Whether backends of routes in other namespaces need a ReferenceGrant.
     pub(crate) reference_grants: GrantPolicy,
 }

@@ -154,6 +154,7 @@ struct ResourceReconciler {
     proxies: ProxyAdmission,
     services: DeclaredSnapshot,
     grants: ReferenceGrants,
+    defaults: causeway_model::Defaults,
     conflicts: ExportConflicts,
     started: Instant,
 }
@@ -244,6 +245,7 @@ impl ResourceReconciler {
             proxies: ProxyAdmission::new(leader),
             services: None,
             grants: ReferenceGrants::new(leader.reference_grants),
+            defaults: leader.defaults,
             conflicts: ExportConflicts::default(),
             started: Instant::now(),
             client,

@@ -189,6 +189,9 @@ spec:
             {{- if .Values.agent.enabled }}
             - --agents
             {{- end }}
+            {{- with include "causeway.defaults" . }}
+            - --defaults={{ . }}
+            {{- end }}
             {{- if .Values.requireReferenceGrants }}
             - --reference-grants=require
             {{- end }}

@@ -51,6 +51,6 @@ fn is_implicit(catalog: &Catalog, name: &ServiceName, other: &ClusterName) -> bo
     let mut backends = rules.flat_map(|rule| rule.backend_refs.iter());
     catalog.service(name).is_some_and(|service| !service.is_placeholder() && !service.failover)
         && catalog.export_of(name).is_none()
-        && !backends.any(|backend| backend.cluster.as_ref() == Some(other))
+        && !backends.any(|backend| backend.clusterset || backend.cluster.as_ref() == Some(other))
         && catalog.vip(&VipName { service: name.clone(), cluster: Some(other.clone()) }).is_none()
 }

@@ -92,6 +92,7 @@ impl RouteInput<'_> {
             services: None,
             grants,
             find_port: Some(&find_port),
+            marks_imports: false,
         };
         let mut spec: Value = serde_json::from_str(&self.route.source).ok()?;
         if spec["rules"][0].is_null() {

@@ -42,7 +42,7 @@ pub(crate) fn translate_rule(rule: &mut Value, namespace: &str) {
         *name = label(name).into_owned();
     }
     for backend in items(rule.get_mut("backendRefs")) {
-        let mut translated = translate_reference(backend, namespace);
+        let mut translated = translate_backend(backend, namespace);
         translate_filters(backend, namespace);
         for field in ["weight", "filters"] {
             let given = backend.get(field).filter(|given| **given != json!([]));
@@ -69,7 +69,7 @@ fn translate_filters(part: &mut Value, namespace: &str) {
             continue;
         };
         if let Some(backend) = mirror.get_mut("backendRef") {
-            *backend = translate_reference(backend, namespace).into();
+            *backend = translate_backend(backend, namespace).into();
         }
         if let Some(fraction) = mirror.remove("fraction") {
             let part =
@@ -90,6 +90,12 @@ fn parent_ref(reference: &Value, namespace: &str) -> Value {
 
 fn namespace_of<'a>(reference: &'a Value, own: &'a str) -> &'a str {
     reference.get("namespace").and_then(Value::as_str).unwrap_or(own)
+}
+
+fn translate_backend(backend: &Value, namespace: &str) -> Map<String, Value> {
+    let mut translated = translate_reference(backend, namespace);
+    translated.extend(backend.get("clusterset").map(|set| ("clusterset".to_owned(), set.clone())));
+    translated
 }
 
 /// Converts a reference to the form that mesh routes use.

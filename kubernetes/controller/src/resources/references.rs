@@ -42,6 +42,8 @@ pub(crate) struct RouteResolver<'a> {
     pub(crate) grants: &'a ReferenceGrants,
     /// Set for a route of a Gateway, which has no default backend.
     pub(crate) find_port: Option<&'a FindPort<'a>>,
+    /// Whether a ServiceImport backend gets `clusterset`, which releases before 0.3 cannot store.
+    pub(crate) marks_imports: bool,
 }
 
 /// Returns the port to call for a port of a backend, or why there is none.
@@ -211,11 +213,14 @@ impl RouteResolver<'_> {
                 self.source.group, self.source.kind, self.namespace
             );
             problem.get_or_insert(ObjectRejection::new("ref-not-permitted", message));
-        }
-        if !allowed {
             return Ok(false);
         }
-        let Some(find) = self.find_port else { return Ok(true) };
+        let Some(find) = self.find_port else {
+            if self.marks_imports && kind == "ServiceImport" {
+                backend["clusterset"] = true.into();
+            }
+            return Ok(true);
+        };
         let found = find(&target, serde_json::from_value(backend["port"].clone()).unwrap_or(0));
         match found.clone() {
             Ok(port) => backend["port"] = port.into(),

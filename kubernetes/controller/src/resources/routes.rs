@@ -2,6 +2,7 @@
 
 use super::references::RouteResolver;
 use super::{ResourceReconciler, SOURCES};
+use causeway_model::Defaults;
 use tokio::time::Instant;
 
 impl ResourceReconciler {
@@ -20,6 +21,7 @@ impl ResourceReconciler {
                 services,
                 grants,
                 find_port: None,
+                marks_imports: self.defaults >= Defaults::V0_3,
             };
             let route = resolver.resolve(&stored.object.data["spec"]).ok();
             if stored.route != route {

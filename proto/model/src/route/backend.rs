@@ -31,12 +31,22 @@ pub struct BackendRef {
     #[serde(default, skip_serializing_if = "Since::<3>::omit")]
     #[schemars(skip)]
     pub filters: Filters,
+    /// Whether to use the clusters that export the service, even if this cluster has its own.
+    /// Has no effect together with cluster.
+    #[serde(default, skip_serializing_if = "Since::<5>::omit")]
+    #[schemars(extend("default" = false))]
+    pub clusterset: bool,
 }
 
 /// The backends of a rule.
 pub(super) type BackendRefs = BoundedVec<BackendRef, 0, 16>;
 
 impl BackendRef {
+    /// The cluster in the [`crate::VipName`] that the backend stands for.
+    pub fn cluster_scope(&self) -> Option<ClusterName> {
+        self.cluster.clone().or_else(|| self.clusterset.then(ClusterName::clusterset))
+    }
+
     /// The schema of a rule's backends. Only these have filters, and not those of mirrors, so the
     /// schema is not recursive. Kubernetes requires that.
     pub(super) fn list_schema(generator: &mut SchemaGenerator) -> Schema {

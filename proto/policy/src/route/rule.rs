@@ -23,7 +23,7 @@ impl RouteBackend {
     /// Resolves `backend` for a client that requested `port`.
     fn new(backend: &BackendRef, port: u16) -> Self {
         let port = backend.port.map_or(port, |port| port.get());
-        Self { service: backend.name.clone(), port, cluster: backend.cluster.clone() }
+        Self { service: backend.name.clone(), port, cluster: backend.cluster_scope() }
     }
 }
 

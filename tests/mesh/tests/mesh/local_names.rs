@@ -54,10 +54,14 @@ impl TwoDatabases {
     }
 
     fn set_failover(&self, failover: bool) {
-        let file = self.mesh.path("service.json");
+        self.apply("Service", &json!({ "ports": ["5432"], "failover": failover }));
+    }
+
+    fn apply(&self, kind: &str, spec: &serde_json::Value) {
+        let file = self.mesh.path("document.json");
         let document = json!({
-            "apiVersion": "causeway/v1", "kind": "Service", "metadata": { "name": "db.shop" },
-            "spec": { "ports": ["5432"], "failover": failover }
+            "apiVersion": "causeway/v1", "kind": kind, "metadata": { "name": "db.shop" },
+            "spec": spec
         });
         std::fs::write(&file, document.to_string()).unwrap();
         self.mesh.ok(&["apply", "-f", file.to_str().unwrap(), "--context", "iad"]);
@@ -138,6 +142,17 @@ fn no_sequence_of_faults_reaches_the_other_database_without_failover() {
     wait_until(SOON, "the other database answers", || test.write());
     test.set_failover(false);
     wait_until(SOON, "it no longer does", || !test.write());
+}
+
+#[test]
+fn a_route_can_lead_the_local_name_to_the_exported_service() {
+    let test = TwoDatabases::start("clusterset-backend", "0.3");
+    let rule = json!({ "backendRefs": [{ "name": "db.shop", "clusterset": true }] });
+    test.apply("Route", &json!({ "parentRefs": [{ "name": "db.shop" }], "rules": [rule] }));
+    wait_until(SOON, "the other database answers", || test.write() && test.remote.taken() > 0);
+    let before = test.local.taken();
+    assert!((0..20).all(|_| test.write()));
+    assert_eq!(test.local.taken(), before);
 }
 
 #[test]

@@ -10,6 +10,7 @@ use kube::runtime::watcher::Event;
 fn resolver<'a>(kind: &str, grants: &'a ReferenceGrants) -> RouteResolver<'a> {
     RouteResolver {
         find_port: None,
+        marks_imports: false,
         source: SourceKind::of(kind).unwrap(),
         namespace: "shop",
         services: None,
@@ -169,4 +170,16 @@ fn a_section_name_selects_one_port() {
     assert_eq!(spec["parentRefs"], json!([{ "name": "orders.shop", "port": 81 }]));
     assert_eq!(Vec::from_iter(unresolved.parents.keys().copied()), [0, 2, 3]);
     assert!(unresolved.parents[&0].ends_with("use one of: admin, http"), "{unresolved:?}");
+}
+
+#[test]
+fn only_a_service_import_means_the_clusterset_name() {
+    let grants = ReferenceGrants::new(GrantPolicy::Ignore);
+    let import = json!({ "group": MULTICLUSTER, "kind": "ServiceImport", "name": "orders" });
+    let given = route(&json!({ "backendRefs": [{ "name": "orders" }, import] }));
+    for (marks_imports, mark) in [(true, json!(true)), (false, Value::Null)] {
+        let resolver = RouteResolver { marks_imports, ..resolver("HTTPRoute", &grants) };
+        let backends = &translated(&resolver, &given).0["rules"][0]["backendRefs"];
+        assert_eq!([&backends[0]["clusterset"], &backends[1]["clusterset"]], [&Value::Null, &mark]);
+    }
 }
