@@ -681,6 +681,11 @@ spec:
                               Restricts endpoints to this cluster. Defaults to the nearest cluster that has
                               endpoints.
                             type: string
+                          clusterset:
+                            description: >-
+                              Whether to use the clusters that export the service, even if this cluster has
+                              its own. Has no effect together with cluster. Defaults to false.
+                            type: boolean
                           filters:
                             description: >-
                               Filters for this backend's requests and responses, in addition to the rule's
@@ -745,6 +750,11 @@ spec:
                                             Restricts endpoints to this cluster. Defaults to the nearest cluster that has
                                             endpoints.
                                           type: string
+                                        clusterset:
+                                          description: >-
+                                            Whether to use the clusters that export the service, even if this cluster has
+                                            its own. Has no effect together with cluster. Defaults to false.
+                                          type: boolean
                                         name:
                                           description: The service.
                                           type: string
@@ -1162,6 +1172,11 @@ spec:
                                       Restricts endpoints to this cluster. Defaults to the nearest cluster that has
                                       endpoints.
                                     type: string
+                                  clusterset:
+                                    description: >-
+                                      Whether to use the clusters that export the service, even if this cluster has
+                                      its own. Has no effect together with cluster. Defaults to false.
+                                    type: boolean
                                   name:
                                     description: The service.
                                     type: string
@@ -3504,6 +3519,7 @@ spec:
             - --network-policies=dry-run
             - --webhook-port=10250
             - --agents
+            - --defaults=0.3
           env: *podInfo
           ports:
             - { name: webhook, containerPort: 10250 }

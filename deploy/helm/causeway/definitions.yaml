@@ -532,6 +532,11 @@ spec:
                               Restricts endpoints to this cluster. Defaults to the nearest cluster that has
                               endpoints.
                             type: string
+                          clusterset:
+                            description: >-
+                              Whether to use the clusters that export the service, even if this cluster has
+                              its own. Has no effect together with cluster. Defaults to false.
+                            type: boolean
                           filters:
                             description: >-
                               Filters for this backend's requests and responses, in addition to the rule's
@@ -596,6 +601,11 @@ spec:
                                             Restricts endpoints to this cluster. Defaults to the nearest cluster that has
                                             endpoints.
                                           type: string
+                                        clusterset:
+                                          description: >-
+                                            Whether to use the clusters that export the service, even if this cluster has
+                                            its own. Has no effect together with cluster. Defaults to false.
+                                          type: boolean
                                         name:
                                           description: The service.
                                           type: string
@@ -1013,6 +1023,11 @@ spec:
                                       Restricts endpoints to this cluster. Defaults to the nearest cluster that has
                                       endpoints.
                                     type: string
+                                  clusterset:
+                                    description: >-
+                                      Whether to use the clusters that export the service, even if this cluster has
+                                      its own. Has no effect together with cluster. Defaults to false.
+                                    type: boolean
                                   name:
                                     description: The service.
                                     type: string
