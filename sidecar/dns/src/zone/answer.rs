@@ -181,10 +181,13 @@ impl ZoneAnswerWriter {
         let kind = question.kind;
         let members = &details.members;
         let has = |port| ports.is_none_or(|ports| ports.matches(port, &details.named_ports));
-        let numbers: Vec<u16> = match (kind, ports) {
+        let mut numbers: Vec<u16> = match (kind, ports) {
             (RecordType::A | RecordType::AAAA, None) => Vec::new(),
             _ => resolved.ports.iter().filter(|&port| has(port)).map(|port| port.port).collect(),
         };
+        // TCP and UDP can have the same number
+        numbers.sort_unstable();
+        numbers.dedup();
         if ports.is_some() && numbers.is_empty() {
             return AnswerRecords::NxDomain;
         }

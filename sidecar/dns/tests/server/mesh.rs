@@ -101,7 +101,7 @@ async fn ports_are_found_by_protocol_and_by_number() {
         ("_http._tcp.pay.shop.mesh.", vec![80, 443]),
         ("_grpc._tcp.pay.shop.mesh.", vec![9000]),
         ("_tcp._tcp.pay.shop.mesh.", vec![5432]),
-        ("_udp._udp.pay.shop.mesh.", vec![53]),
+        ("_udp._udp.pay.shop.mesh.", vec![53, 443]),
         ("_443._tcp.pay.shop.mesh.", vec![443]),
         ("_53._udp.pay.shop.mesh.", vec![53]),
         ("pay.shop.mesh.", vec![53, 80, 443, 5432, 9000]),

@@ -116,7 +116,7 @@ impl World {
     pub(crate) fn start(config: &DnsConfig) -> Self {
         let many: Vec<String> = (1..=64).map(|port| format!("{port}/tcp")).collect();
         let table = Table::default()
-            .with("pay.shop", 0x1_0203, "80/http 443/http 53/udp 9000/grpc 5432")
+            .with("pay.shop", 0x1_0203, "80/http 443/http 53/udp 443/udp 9000/grpc 5432")
             .with("pay.shop@phx", 7, "80/http")
             .with("late.shop", 8, "80/http")
             .with("many.shop", 9, &many.join(" "))
