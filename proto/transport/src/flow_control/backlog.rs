@@ -62,8 +62,8 @@ impl FlowControl {
         }
     }
 
-    /// Whether waiting streams would take the last memory, or the peer's last streams. An older peer
-    /// does not open them again, so it is refused as late as possible.
+    /// Whether waiting streams would take the last memory, or the peer's last streams. An older
+    /// peer does not open them again, so it is refused as late as possible.
     fn must_discard_new_streams(&self) -> bool {
         if !self.uses_credit {
             return memory::is_exhausted();
