@@ -41,7 +41,8 @@ class KafkaClient:
         errors: list[object] = []
         self.producer.produce("keys", key, on_delivery=lambda error, _: errors.append(error))
         self.producer.flush(10)
-        return errors == [None]
+        # comparing a KafkaError with `==` raises
+        return len(errors) == 1 and errors[0] is None
 
     def read(self) -> Iterator[str]:
         settings = {"group.id": "test", "enable.auto.commit": False, "enable.partition.eof": True}

@@ -99,7 +99,9 @@ class Site:
     def start_writer(self, database: str) -> None:
         command = ["python", "-Bu", "/tests/client.py", database, self.name]
         container = {"name": "app", "command": command, "resources": {"requests": {"cpu": "50m"}}}
-        pod: Object = {"metadata": {"name": "writer"}, "spec": {"containers": [container]}}
+        # a restart would lose its record
+        spec = {"containers": [container], "restartPolicy": "Never"}
+        pod: Object = {"metadata": {"name": "writer"}, "spec": spec}
         use_local_programs(pod)
         self.apply("Pod", "writer", **pod)
 
