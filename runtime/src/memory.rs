@@ -7,6 +7,7 @@ mod cgroup;
 mod pressure;
 mod read_pacer;
 mod reserve;
+mod waiting_budget;
 
 pub use admission::{
     admit_call, admit_during_drain, admit_handshake, admit_request, must_delay_handshake,
@@ -20,7 +21,8 @@ pub use pressure::{
     is_short, warn_waiting,
 };
 pub use read_pacer::{ReadPacer, unread_bytes, was_pacing_within};
-pub use reserve::{AdmissionClass, ReserveSlot};
+pub use reserve::{AdmissionClass, MemoryReserveSlot};
+pub use waiting_budget::{MemoryLimitError, WaitingConnectionPermit};
 
 use crate::clock::next_tick;
 use std::convert::Infallible;

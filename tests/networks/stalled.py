@@ -3,19 +3,21 @@
 import socket
 import statistics
 import time
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from threading import Thread
 
 import slow_http2
+from cluster import Cluster
 from sharing import limited_sidecar, linked, private_mib
 from sites import APPLICATION
 from system import expect, new_socket, wait_for
 from traffic import MESH_PORT, SERVER_PORT, connect, http_get
 
 MEMORY_LIMIT = 48 << 20
+UPLOAD_HEAD = b"POST / HTTP/1.1\r\nHost: app\r\n"
 ENDLESS_BODY = b"Content-Length: 1000000000\r\n\r\n"
 CHUNK = bytes(64 << 10)
 # how many transfers wait, and for how long none of them starts once the memory is full
@@ -66,8 +68,7 @@ def serve(host: str) -> None:
 
 def start_upload(host: str) -> None:
     connection = use_small_buffers(connect(host, 120))
-    head = b"POST / HTTP/1.1\r\nHost: app\r\n"
-    Thread(target=send_endlessly, args=(connection, head), daemon=True).start()
+    Thread(target=send_endlessly, args=(connection, UPLOAD_HEAD), daemon=True).start()
 
 
 def start_download(host: str) -> None:
@@ -84,7 +85,9 @@ def call_ms(host: str) -> float:
     return (time.monotonic() - began) * 500
 
 
-def test(role: str, start_connection: Callable[[str], None], streams: int) -> None:
+@contextmanager
+def limited_path(role: str) -> Iterator[tuple[str, Cluster]]:
+    """Yields the client's host, and the cluster whose sidecar has the limit."""
     a, b, _line = linked(1000, 4)
     serve(b.client)
     server = partial(b.start_server, "http")
@@ -97,22 +100,46 @@ def test(role: str, start_connection: Callable[[str], None], streams: int) -> No
     start_other()
     with limited_sidecar(limited, start_limited, MEMORY_LIMIT):
         wait_for("the first call", partial(call_ms, a.client))
+        yield a.client, limited
+
+
+def test(role: str, start_connection: Callable[[str], None], streams: int) -> None:
+    with limited_path(role) as (host, limited):
         started = calls_since_start = 0
         last_start = time.monotonic()
         times = []
         while time.monotonic() < last_start + STANDSTILL_SECONDS or calls_since_start < 50:
             expect(started < 10_000, "the memory does not fill")
             for _ in range(min(10, (len(ARRIVED) + EXCESS_TRANSFERS - started) // streams)):
-                start_connection(a.client)
+                start_connection(host)
                 started += streams
                 last_start = time.monotonic()
                 calls_since_start = 0
             calls_since_start += 1
-            times.append(call_ms(a.client))
+            times.append(call_ms(host))
         expect("new calls wait" in Path(f"{limited.client}.log").read_text(), "no warning")
         print(
             f"beside {len(ARRIVED)} transfers in {private_mib(limited)} MiB, calls took "
             f"{statistics.median(times[-20:]):.0f} ms, at most {max(times):.0f} ms"
+        )
+
+
+def flood(role: str) -> None:
+    """More uploads arrive than can wait. Only they may be refused."""
+    with limited_path(role) as (host, limited):
+        log = Path(f"{limited.client}.log")
+        uploads: list[socket.socket] = []
+        times = []
+        while (refused := log.read_text().count("memory limit of 48 MiB")) < EXCESS_TRANSFERS:
+            expect(len(uploads) < 10_000, "no upload is refused")
+            for _ in range(100):
+                uploads.append(use_small_buffers(connect(host, 120)))
+                with suppress(ConnectionError):
+                    uploads[-1].send(UPLOAD_HEAD + ENDLESS_BODY + CHUNK)
+            times.append(call_ms(host))
+        print(
+            f"of {len(uploads)} uploads, {len(ARRIVED)} run and about {refused} were refused; "
+            f"calls took {statistics.median(times):.0f} ms, at most {max(times):.0f} ms"
         )
 
 
@@ -127,3 +154,4 @@ SCENARIOS: dict[str, Callable[[], None]] = {
     for name, load in TRANSFERS.items()
     for role in ("client", "ingress", "server")
 }
+SCENARIOS |= {f"flood-{role}": partial(flood, role) for role in ("client", "ingress")}

@@ -37,7 +37,6 @@ pub(crate) use writer::{StripeWriter, poll_write_at_most};
 
 use crate::congestion::CongestionHandle;
 use crate::settings::{TransportSettings, UNI_STREAMS};
-pub use backlog::BacklogFull;
 use backlog::BacklogState;
 use budget::WindowReservation;
 use causeway_wire::data::{DataMessage, INITIAL_CREDIT, STREAM_CREDIT, STRIPES};

@@ -45,7 +45,7 @@ pub use connection::{
 };
 pub use endpoint::{BootstrapEndpoint, ConnectionKind, OverlayDestination, OverlayEndpoint};
 pub use error::{ConnectError, FrameError, PeerError};
-pub use flow_control::{BacklogFull, FlowControl, LargePackets, WindowBudget, WireBytes};
+pub use flow_control::{FlowControl, LargePackets, WindowBudget, WireBytes};
 pub use frames::{FrameReader, FrameSource, FrameWriter, read_frame};
 pub use happy_eyeballs::{
     HandshakeAttemptError, HappyEyeballsError, race_connect, race_targets, resolve,

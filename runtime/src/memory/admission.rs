@@ -3,7 +3,7 @@
 use super::pressure::{
     READING_LIFETIME, expects_exhaustion, is_at_hard_limit, is_critical, is_full, warn_waiting,
 };
-use super::reserve::{AdmissionClass, ReserveSlot, task_has_slot};
+use super::reserve::{AdmissionClass, MemoryReserveSlot, task_has_slot};
 use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::sleep;
@@ -19,7 +19,7 @@ pub fn must_queue() -> bool {
 
 /// Waits until there is memory for a connection or stream, or until it gets its `slot`. The caller
 /// must [count](super::count_call) it at once.
-pub async fn admit_call(slot: impl Future<Output = ReserveSlot>) -> Option<ReserveSlot> {
+pub async fn admit_call<T>(slot: impl Future<Output = T>) -> Option<T> {
     let in_turn = async {
         let _turn = CALL_QUEUE.lock().await;
         wait_while_full().await;
@@ -27,10 +27,10 @@ pub async fn admit_call(slot: impl Future<Output = ReserveSlot>) -> Option<Reser
     turn_or_slot(in_turn, slot).await
 }
 
-async fn turn_or_slot(
+async fn turn_or_slot<T>(
     turn: impl Future<Output = ()>,
-    slot: impl Future<Output = ReserveSlot>,
-) -> Option<ReserveSlot> {
+    slot: impl Future<Output = T>,
+) -> Option<T> {
     tokio::select! {
         biased;
         () = turn => None,
@@ -39,13 +39,13 @@ async fn turn_or_slot(
 }
 
 /// Admits a connection that cannot wait for its turn, because the process will exit.
-pub async fn admit_during_drain() -> ReserveSlot {
+pub async fn admit_during_drain() -> MemoryReserveSlot {
     // the previous connection allocates first
     sleep(READING_LIFETIME).await;
     while is_at_hard_limit() {
         sleep(CHECK_INTERVAL).await;
     }
-    ReserveSlot::extra()
+    MemoryReserveSlot::extra()
 }
 
 /// Whether a connection that was admitted must [wait](admit_handshake) again before its handshake.
@@ -54,7 +54,9 @@ pub fn must_delay_handshake() -> bool {
 }
 
 /// Waits until there is memory for a handshake that allocates much at once, or for its `slot`.
-pub async fn admit_handshake(slot: impl Future<Output = ReserveSlot>) -> Option<ReserveSlot> {
+pub async fn admit_handshake(
+    slot: impl Future<Output = MemoryReserveSlot>,
+) -> Option<MemoryReserveSlot> {
     turn_or_slot(wait_for_allocation_turn(), slot).await
 }
 
@@ -74,7 +76,7 @@ async fn wait_while_full() {
 }
 
 /// Waits until a request on an open connection has its turn, or a slot of its `class`.
-pub async fn admit_request(class: AdmissionClass) -> Option<ReserveSlot> {
+pub async fn admit_request(class: AdmissionClass) -> Option<MemoryReserveSlot> {
     turn_or_slot(wait_for_request_room(), class.reserve()).await
 }
 

@@ -44,6 +44,11 @@ pub fn is_full() -> bool {
     usage().expected >= FULL_PERCENT
 }
 
+/// The same, without what new calls may still allocate.
+pub(super) fn is_measured_full() -> bool {
+    usage().measured >= FULL_PERCENT
+}
+
 /// Whether new work must be refused, because even waiting takes memory.
 pub fn is_at_hard_limit() -> bool {
     usage().measured >= HARD_LIMIT_PERCENT

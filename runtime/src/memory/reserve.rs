@@ -21,11 +21,11 @@ const FIRST_PAUSE: Duration = Duration::from_millis(10);
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 
 /// Separate, because a connection with a slot needs another for its request.
-static CONNECTIONS: Mutex<SlotTable> = Mutex::new(SlotTable::new());
-static CALLS: Mutex<SlotTable> = Mutex::new(SlotTable::new());
+static CONNECTIONS: Mutex<MemoryReserveTable> = Mutex::new(MemoryReserveTable::new());
+static CALLS: Mutex<MemoryReserveTable> = Mutex::new(MemoryReserveTable::new());
 
 tokio::task_local! {
-    static TASK_SLOT: ReserveSlot;
+    static TASK_SLOT: MemoryReserveSlot;
 }
 
 /// Calls or connections that probably need about the same memory and time.
@@ -49,7 +49,7 @@ impl AdmissionClass {
     }
 
     /// Takes a slot, unless the class has used up its share.
-    pub fn try_reserve(self) -> Option<ReserveSlot> {
+    pub fn try_reserve(self) -> Option<MemoryReserveSlot> {
         let slots = usize::try_from(cgroup::limit()? / LIMIT_PER_SLOT).unwrap_or(MAX_SLOTS);
         let slots =
             if is_at_hard_limit() { FULL_SHARES } else { slots.clamp(MIN_SLOTS, MAX_SLOTS) };
@@ -58,7 +58,7 @@ impl AdmissionClass {
     }
 
     /// Waits for a slot.
-    pub async fn reserve(self) -> ReserveSlot {
+    pub async fn reserve(self) -> MemoryReserveSlot {
         let mut pause = FIRST_PAUSE;
         loop {
             if let Some(slot) = self.try_reserve() {
@@ -72,11 +72,11 @@ impl AdmissionClass {
 
 /// Lets one call or connection run although memory is full. Dropping it frees the slot.
 #[derive(Debug)]
-pub struct ReserveSlot {
+pub struct MemoryReserveSlot {
     _holders: Arc<()>,
 }
 
-impl ReserveSlot {
+impl MemoryReserveSlot {
     /// A slot that no class has to give up.
     pub(super) fn extra() -> Self {
         Self { _holders: Arc::default() }
@@ -88,7 +88,7 @@ impl ReserveSlot {
     }
 }
 
-/// Whether the current task runs in the [scope](ReserveSlot::scope) of a slot.
+/// Whether the current task runs in the [scope](MemoryReserveSlot::scope) of a slot.
 pub(super) fn task_has_slot() -> bool {
     TASK_SLOT.try_with(|_| ()).is_ok()
 }
@@ -101,17 +101,17 @@ pub(super) fn reset() {
 }
 
 /// The slots in use.
-struct SlotTable {
+struct MemoryReserveTable {
     /// By the hash of their class. Each slot is one strong reference.
     holders: BTreeMap<u64, Weak<()>>,
 }
 
-impl SlotTable {
+impl MemoryReserveTable {
     const fn new() -> Self {
         Self { holders: BTreeMap::new() }
     }
 
-    fn take(&mut self, class: u64, slots: usize) -> Option<ReserveSlot> {
+    fn take(&mut self, class: u64, slots: usize) -> Option<MemoryReserveSlot> {
         let share = slots / FULL_SHARES;
         if self.holders.get(&class).map_or(0, Weak::strong_count) >= share {
             return None;
@@ -124,7 +124,7 @@ impl SlotTable {
         }
         let holders = self.holders.get(&class).and_then(Weak::upgrade).unwrap_or_default();
         self.holders.insert(class, Arc::downgrade(&holders));
-        Some(ReserveSlot { _holders: holders })
+        Some(MemoryReserveSlot { _holders: holders })
     }
 }
 
@@ -135,7 +135,7 @@ mod tests {
 
     #[test]
     fn a_class_gets_only_its_share_and_all_classes_only_the_reserve() {
-        let mut table = SlotTable::new();
+        let mut table = MemoryReserveTable::new();
         let mut stalled: Vec<_> = from_fn(|| table.take(0, 64)).collect();
         assert_eq!(stalled.len(), 8);
         assert!(table.take(1, FULL_SHARES).is_some());

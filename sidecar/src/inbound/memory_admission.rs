@@ -4,8 +4,8 @@ use super::refusal::send_reply;
 use crate::access_log::AccessLogEntry;
 use crate::peer::StreamPeer;
 use crate::quic_stream::RelayStream;
-use causeway_runtime::memory::{AdmissionClass, ReserveSlot, count_call};
-use causeway_transport::{BacklogFull, FlowControl};
+use causeway_runtime::memory::{AdmissionClass, MemoryLimitError, MemoryReserveSlot, count_call};
+use causeway_transport::FlowControl;
 use causeway_wire::CloseCode;
 use causeway_wire::data::{BacklogNotice, DataMessage, StreamAnswer};
 
@@ -20,7 +20,7 @@ pub(super) async fn admit_stream(
     backlog: &FlowControl,
     class: AdmissionClass,
     access: &mut AccessLogEntry,
-) -> Result<Option<ReserveSlot>, BacklogFull> {
+) -> Result<Option<MemoryReserveSlot>, MemoryLimitError> {
     // it does not grow while it waits
     access.memory = None;
     let admitted = Box::pin(backlog.wait_for_room(class)).await;

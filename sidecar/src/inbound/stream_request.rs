@@ -19,7 +19,7 @@ use causeway_http::{
 };
 use causeway_policy::route::{DEADLINE_HEADER, set_deadline, set_time_left, time_left};
 use causeway_runtime::clock::since_epoch;
-use causeway_runtime::memory::{AdmissionClass, ReserveSlot};
+use causeway_runtime::memory::{AdmissionClass, MemoryReserveSlot};
 use causeway_transport::{DataRecvStream, VarInt};
 use causeway_wire::data::{EarlyDataPolicy, StreamHeader};
 use responder::StreamResponder;
@@ -102,7 +102,7 @@ struct AdmittedRequest {
     request: InboundRequest,
     /// When this side ends it.
     deadline: Option<Instant>,
-    slot: Option<ReserveSlot>,
+    slot: Option<MemoryReserveSlot>,
 }
 
 /// Reads the request's head, and waits for memory; `None` if the peer has to send it again. Reads

@@ -1,31 +1,33 @@
 //! Holds new connections unread while memory is full, and lets those of a rare class pass.
 //!
-//! In the kernel's backlog, they would all wait behind the transfers that fill the memory.
+//! In the kernel's backlog, they would all wait behind the transfers that fill the memory. So the
+//! queue keeps accepting when it is full, and refuses the connections of the classes that fill it.
 
 use super::admission::OutboundAdmission;
+use super::error::OutboundError;
 use causeway_capture::original_destination;
 use causeway_runtime::WorkerPlacement;
-use causeway_runtime::memory::{self, AdmissionClass, ReserveSlot};
+use causeway_runtime::memory::{self, AdmissionClass, MemoryReserveSlot, WaitingConnectionPermit};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use rustix::net::{RecvFlags, recv};
 use std::io;
 use std::net::SocketAddr;
-use std::sync::LazyLock;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout};
 
-/// Waiting connections take at most the limit divided by this.
-const BUDGET_DIVISOR: u64 = 25;
 /// A socket in the kernel, and its entry here.
-const SOCKET_KIB: u32 = 5;
+const SOCKET_BYTES: u64 = 5 << 10;
 /// Linux's first receive buffer, which an upload fills.
-const RECEIVE_BUFFER_KIB: u32 = 128;
-/// How many connections of a listener may wait in any case.
-const MIN_PER_LISTENER: usize = 4;
+const RECEIVE_BUFFER_BYTES: u64 = 128 << 10;
+/// Until they count as waiting, a listener's connections take at most the limit divided by this.
+const UNCOUNTED_DIVISOR: u64 = 64;
+const MIN_UNCOUNTED: u64 = 4;
+const MAX_UNCOUNTED: u64 = 256;
 /// The time for a client to send its first bytes.
 const CLASSIFICATION_DELAY: Duration = Duration::from_millis(20);
 const FIRST_BYTES_TIMEOUT: Duration = Duration::from_millis(100);
@@ -34,26 +36,17 @@ const UPLOAD_BYTES: usize = 16 << 10;
 /// Enough for an HTTP/1 method and the start of a path.
 const PREFIX_BYTES: usize = 8;
 
-/// For the waiting connections of all listeners, in KiB.
-static BUDGET: LazyLock<Semaphore> = LazyLock::new(|| {
-    let kib = (memory::limit().unwrap_or(0) / BUDGET_DIVISOR) >> 10;
-    Semaphore::new(u32::try_from(kib).unwrap_or(u32::MAX) as usize)
-});
-
-/// A connection's part of the budget.
-type BudgetPermit = Option<SemaphorePermit<'static>>;
-
 /// A connection that may start.
 pub(super) struct IncomingConnection {
     pub(super) tcp: TcpStream,
     pub(super) from: SocketAddr,
-    pub(super) slot: Option<ReserveSlot>,
+    pub(super) slot: Option<MemoryReserveSlot>,
 }
 
 /// Starts the task of a new connection.
 pub(crate) struct ConnectionSpawner {
     pub(super) worker: WorkerPlacement,
-    pub(super) slot: Option<ReserveSlot>,
+    pub(super) slot: Option<MemoryReserveSlot>,
 }
 
 impl ConnectionSpawner {
@@ -69,30 +62,42 @@ impl ConnectionSpawner {
 pub(super) struct AcceptQueue<'a> {
     listener: &'a TcpListener,
     admission: &'a OutboundAdmission,
-    waiting: FuturesUnordered<BoxFuture<'a, IncomingConnection>>,
+    /// Each yields `None` if it was refused.
+    waiting: FuturesUnordered<BoxFuture<'a, Option<IncomingConnection>>>,
+    /// Limits those that have no [`WaitingConnectionPermit`] yet.
+    uncounted: Arc<Semaphore>,
     /// Those that were waiting when the drain began.
     draining: Vec<IncomingConnection>,
 }
 
 impl<'a> AcceptQueue<'a> {
     pub(super) fn new(listener: &'a TcpListener, admission: &'a OutboundAdmission) -> Self {
-        Self { listener, admission, waiting: FuturesUnordered::new(), draining: Vec::new() }
+        let fitting = memory::limit().unwrap_or(0) / UNCOUNTED_DIVISOR / memory_bytes(UPLOAD_BYTES);
+        let permits = fitting.clamp(MIN_UNCOUNTED, MAX_UNCOUNTED) as usize;
+        Self {
+            listener,
+            admission,
+            waiting: FuturesUnordered::new(),
+            uncounted: Arc::new(Semaphore::new(permits)),
+            draining: Vec::new(),
+        }
     }
 
     /// The next connection that may start. After the drain has begun, only those that were waiting.
     pub(super) async fn next(&mut self) -> Option<io::Result<IncomingConnection>> {
         loop {
-            let is_short = self.waiting.len() < MIN_PER_LISTENER;
-            let may_accept = is_short || self.admission.descriptors.try_acquire().is_ok();
             let accept = async {
-                let permit = if is_short { None } else { reserve_budget().await };
+                let permit = Arc::clone(&self.uncounted).acquire_owned().await.ok();
                 (self.listener.accept().await, permit)
             };
             let (accepted, permit) = tokio::select! {
                 biased;
                 () = self.admission.drain.started() => break,
-                Some(admitted) = self.waiting.next() => return Some(Ok(admitted)),
-                accepted = accept, if may_accept => accepted,
+                Some(outcome) = self.waiting.next() => match outcome {
+                    Some(admitted) => return Some(Ok(admitted)),
+                    None => continue,
+                },
+                accepted = accept => accepted,
             };
             match accepted {
                 Ok((tcp, from)) if memory::must_queue() => self.push(tcp, from, permit),
@@ -102,43 +107,60 @@ impl<'a> AcceptQueue<'a> {
         }
         // all leave the queue for memory now, so that none keeps its turn
         while let Some(connection) = self.waiting.next().await {
-            self.draining.push(connection);
+            self.draining.extend(connection);
         }
         let connection = self.draining.pop()?;
         let slot = Some(memory::admit_during_drain().await);
         Some(Ok(IncomingConnection { slot, ..connection }))
     }
 
-    fn push(&mut self, tcp: TcpStream, from: SocketAddr, mut permit: BudgetPermit) {
-        let OutboundAdmission { drain, descriptors, .. } = self.admission;
-        let descriptor = descriptors.try_acquire().ok();
+    fn push(&mut self, tcp: TcpStream, from: SocketAddr, uncounted: Option<OwnedSemaphorePermit>) {
+        let admission = self.admission;
         self.waiting.push(Box::pin(async move {
-            let _descriptor = descriptor;
-            let slot = async {
-                // in some protocols, the server speaks first
-                let _ = timeout(FIRST_BYTES_TIMEOUT, tcp.readable()).await;
-                sleep(CLASSIFICATION_DELAY).await;
-                let (class, unread) = classify(&tcp, from);
-                if let Some(permit) = &mut permit
-                    && unread < UPLOAD_BYTES
-                {
-                    drop(permit.split(RECEIVE_BUFFER_KIB as usize - unread.div_ceil(1024)));
-                }
-                class.reserve().await
+            let turn = async {
+                let _descriptor = admission.descriptors.try_acquire()?;
+                memory::admit_call(reserve_slot(&tcp, from, uncounted)).await.transpose()
             };
-            let slot = tokio::select! {
-                slot = memory::admit_call(slot) => slot,
+            let outcome = tokio::select! {
+                outcome = turn => outcome,
                 // a successor gets only the kernel's backlog
-                () = drain.started() => None,
+                () = admission.drain.started() => Ok(None),
             };
-            IncomingConnection { tcp, from, slot }
+            match outcome {
+                Ok(slot) => Some(IncomingConnection { tcp, from, slot }),
+                Err(failure) => {
+                    admission.admit(tcp, from, None, None)?.refuse(&failure);
+                    None
+                }
+            }
         }));
     }
 }
 
-async fn reserve_budget() -> BudgetPermit {
-    let buffer = if memory::counts_socket_buffers() { RECEIVE_BUFFER_KIB } else { 0 };
-    BUDGET.acquire_many(SOCKET_KIB + buffer).await.ok()
+/// Waits for a slot of the connection's class, if there is room to wait.
+async fn reserve_slot(
+    tcp: &TcpStream,
+    from: SocketAddr,
+    uncounted: Option<OwnedSemaphorePermit>,
+) -> Result<MemoryReserveSlot, OutboundError> {
+    // in some protocols, the server speaks first
+    let _ = timeout(FIRST_BYTES_TIMEOUT, tcp.readable()).await;
+    if memory::unread_bytes(tcp) < UPLOAD_BYTES {
+        sleep(CLASSIFICATION_DELAY).await;
+    }
+    let (class, unread) = classify(tcp, from);
+    if let Some(slot) = class.try_reserve() {
+        return Ok(slot);
+    }
+    let _counted = WaitingConnectionPermit::acquire(class, memory_bytes(unread)).await?;
+    drop(uncounted);
+    Ok(class.reserve().await)
+}
+
+/// What a waiting connection with `unread` bytes takes of the limit.
+fn memory_bytes(unread: usize) -> u64 {
+    let buffer = if unread < UPLOAD_BYTES { unread as u64 } else { RECEIVE_BUFFER_BYTES };
+    SOCKET_BYTES + if memory::counts_socket_buffers() { buffer } else { 0 }
 }
 
 /// Uploads to one address form a class. Other connections also differ by client and first text.

@@ -6,6 +6,7 @@ use crate::peer::StreamPeer;
 use crate::routing::BackendLimitError;
 use causeway_balance::EndpointFault;
 use causeway_model::{ReasonCode, ServiceName, SpiffeId};
+use causeway_runtime::memory::MemoryLimitError;
 use causeway_wire::CloseCode;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -205,6 +206,9 @@ pub(crate) enum OutboundError {
     /// No descriptor is left for another connection.
     #[error(transparent)]
     Descriptors(#[from] DescriptorLimitError),
+    /// The connection cannot wait for memory.
+    #[error(transparent)]
+    Memory(#[from] MemoryLimitError),
     /// Too many connections are open.
     #[error("the limit of {limit} open connections is reached: raise limits.max-connections")]
     Overloaded {
@@ -258,9 +262,10 @@ impl OutboundError {
             Self::BackendLimit(closed) => closed.reason(),
             Self::Descriptors(_) => ReasonCode::NoDescriptors,
             Self::ClientGone => ReasonCode::TcpReset,
-            Self::StreamLimit { .. } | Self::Backlog { .. } | Self::Overloaded { .. } => {
-                ReasonCode::Overloaded
-            }
+            Self::StreamLimit { .. }
+            | Self::Backlog { .. }
+            | Self::Overloaded { .. }
+            | Self::Memory(_) => ReasonCode::Overloaded,
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Lets new streams wait for the server's memory, like connections in a TCP backlog.
 
 use super::FlowControl;
-use causeway_runtime::memory::{self, AdmissionClass, ReserveSlot};
+use causeway_runtime::memory::{self, AdmissionClass, MemoryLimitError, MemoryReserveSlot};
 use causeway_wire::data::BacklogNotice;
 use std::pin::pin;
 use std::time::Duration;
@@ -23,11 +23,6 @@ pub(super) struct BacklogState {
     lacks_streams: bool,
 }
 
-/// There is no memory even to let a new stream wait.
-#[derive(Debug, thiserror::Error)]
-#[error("this sidecar is at its memory limit: raise that limit")]
-pub struct BacklogFull;
-
 impl BacklogState {
     pub(super) fn on_notice(&mut self) {
         self.valid_until = Some(Instant::now() + NOTICE_LIFETIME);
@@ -48,13 +43,13 @@ impl FlowControl {
     pub async fn wait_for_room(
         &self,
         class: AdmissionClass,
-    ) -> Result<Option<ReserveSlot>, BacklogFull> {
+    ) -> Result<Option<MemoryReserveSlot>, MemoryLimitError> {
         let mut admission = pin!(memory::admit_call(class.reserve()));
         loop {
             self.send_backlog_notice();
             if self.must_discard_new_streams() {
                 memory::warn_waiting();
-                return class.try_reserve().map(Some).ok_or(BacklogFull);
+                return class.try_reserve().map(Some).ok_or(MemoryLimitError);
             }
             if let Ok(slot) = timeout(EXHAUSTION_CHECK_INTERVAL, &mut admission).await {
                 return Ok(slot);

@@ -1,6 +1,6 @@
 //! Reads slowly while memory is exhausted, because HTTP/2 cannot take back credit that is in use.
 
-use causeway_runtime::memory::{AdmissionClass, ReadPacer, ReserveSlot};
+use causeway_runtime::memory::{AdmissionClass, MemoryReserveSlot, ReadPacer};
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -26,7 +26,7 @@ impl<S, U: Fn(&S) -> usize> PacedReads<S, U> {
     }
 
     /// Waits for a reserve slot. Clients that begin with much data have their own class.
-    pub(super) async fn reserve_slot(&mut self) -> ReserveSlot {
+    pub(super) async fn reserve_slot(&mut self) -> MemoryReserveSlot {
         sleep(CLASSIFICATION_DELAY).await;
         let is_upload = (self.unread_bytes)(&self.socket) >= UPLOAD_BYTES;
         AdmissionClass::for_connection(is_upload).reserve().await

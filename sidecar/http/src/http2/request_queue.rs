@@ -3,7 +3,7 @@
 use crate::AppBody;
 use crate::admission_class::request_class;
 use bytes::Bytes;
-use causeway_runtime::memory::{self, AdmissionClass, ReserveSlot};
+use causeway_runtime::memory::{self, AdmissionClass, MemoryReserveSlot};
 use causeway_wire::view::MAX_SILENT_WAIT;
 use h2::server::SendResponse;
 use http::Request;
@@ -20,7 +20,7 @@ const MAX_REVIEW_PAUSE: Duration = Duration::from_secs(1);
 pub(super) type Http2Call = (Request<AppBody>, SendResponse<Bytes>);
 
 /// A call that may start, with its slot if it uses the reserve.
-pub(super) type AdmittedCall = (Http2Call, Option<ReserveSlot>);
+pub(super) type AdmittedCall = (Http2Call, Option<MemoryReserveSlot>);
 
 struct WaitingCall {
     call: Http2Call,

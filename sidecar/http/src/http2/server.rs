@@ -15,7 +15,7 @@ use crate::interim::{InterimReceiver, InterimSender, interim_channel};
 use crate::refusal::WithholdResponse;
 use bytes::Bytes;
 use causeway_runtime::memory::{
-    CallMemoryGuard, ReserveSlot, admit_handshake, count_call, must_delay_handshake,
+    CallMemoryGuard, MemoryReserveSlot, admit_handshake, count_call, must_delay_handshake,
 };
 use h2::server::{Builder, SendResponse};
 use http::{Request, Response};
@@ -149,7 +149,7 @@ async fn respond<B>(
     handler: impl Future<Output = Response<B>>,
     cancelled: Arc<AtomicU64>,
     send_timeout: Option<Duration>,
-    _memory: (Option<CallMemoryGuard>, Option<ReserveSlot>),
+    _memory: (Option<CallMemoryGuard>, Option<MemoryReserveSlot>),
 ) where
     B: Body<Data = Bytes> + Unpin,
     B::Error: ResetCode,
