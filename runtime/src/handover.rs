@@ -17,7 +17,7 @@ mod new_process;
 mod old_process;
 
 pub use error::HandoverError;
-pub use new_process::{LateSockets, Predecessor, take_over};
+pub use new_process::{PostReadySockets, Predecessor, take_over};
 pub use old_process::{HandoverListener, HandoverSet, Successor};
 
 use std::net::{SocketAddr, TcpListener, UdpSocket};

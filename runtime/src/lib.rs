@@ -38,7 +38,7 @@ pub use drain::{Drain, DrainGuard, DrainOutcome, DrainTrigger};
 pub use files::{DirLock, DiskError, LockError};
 #[cfg(target_os = "linux")]
 pub use handover::{
-    HandoverError, HandoverListener, HandoverSet, HandoverSocket, LateSockets, Predecessor,
+    HandoverError, HandoverListener, HandoverSet, HandoverSocket, PostReadySockets, Predecessor,
     RetainedFlow, Successor, take_over,
 };
 pub use https::serve_https;

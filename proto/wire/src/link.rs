@@ -15,7 +15,7 @@ use crate::federation::{
     HaveStatements, JoinFederation, MemberRoutes, StatementBatch, StatementDigest, WantStatements,
 };
 use crate::view::{
-    BundleView, EndpointView, ExportSummary, NameListing, PolicyDigest, Refusal, VersionInfo,
+    BundleView, EndpointView, ExportSummary, OfferDnsListing, PolicyDigest, Refusal, VersionInfo,
 };
 use causeway_model::{
     ClusterFacts, ClusterId, Epoch, GatewayFacts, NodeId, Revision, ServiceHandle, ServiceName,
@@ -191,7 +191,7 @@ pub struct Endpoints {
     pub has_silent: bool,
     /// The names of its ports and members.
     #[serde(with = "Since::<5>")]
-    pub listing: NameListing,
+    pub listing: OfferDnsListing,
 }
 
 /// All instances in the receiver's cluster that the sender's workloads are connected to. Replaces

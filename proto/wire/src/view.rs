@@ -70,12 +70,12 @@ pub struct Offer {
     pub scope: OfferScope,
     /// The names of its ports and members.
     #[serde(default, with = "Since::<5>")]
-    pub listing: NameListing,
+    pub listing: OfferDnsListing,
 }
 
 /// What DNS says about one cluster's offer, besides its address.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct NameListing {
+pub struct OfferDnsListing {
     /// The linked cluster has not sent it yet.
     pub is_pending: bool,
     /// Whether its gateway had a platform's inventory, which it lacks just after a start.
@@ -90,7 +90,7 @@ pub struct NameListing {
     pub members: Vec<MemberView>,
 }
 
-impl NameListing {
+impl OfferDnsListing {
     /// Whether the `earlier` listing must be kept, because this one's gateway knows less.
     pub fn knows_less_than(&self, earlier: &Self) -> bool {
         self.is_pending || earlier.has_inventory && !self.has_inventory

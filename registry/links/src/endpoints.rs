@@ -4,7 +4,7 @@ use crate::offer_validation::check_locality;
 use causeway_model::{ClusterId, ServiceHandle};
 use causeway_wire::cid::CidKind;
 use causeway_wire::link::{Endpoints, MAX_LINK_ENDPOINTS};
-use causeway_wire::view::{EndpointView, NameListing, PolicyDigest};
+use causeway_wire::view::{EndpointView, OfferDnsListing, PolicyDigest};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Valid endpoint weights.
@@ -97,10 +97,10 @@ impl EndpointCache {
     }
 
     /// The names that came with the endpoints of `handle`.
-    pub fn listing(&self, handle: ServiceHandle) -> NameListing {
+    pub fn listing(&self, handle: ServiceHandle) -> OfferDnsListing {
         match self.cached.get(&handle) {
             Some(cached) => cached.listing.clone(),
-            None => NameListing { is_pending: true, ..NameListing::default() },
+            None => OfferDnsListing { is_pending: true, ..OfferDnsListing::default() },
         }
     }
 

@@ -28,7 +28,7 @@ pub struct Predecessor {
 
 /// What the old process sends once the new one is ready.
 #[derive(Debug, Default)]
-pub struct LateSockets {
+pub struct PostReadySockets {
     /// The named sockets that it has opened during the handover.
     pub listeners: Vec<(String, HandoverSocket)>,
     /// The flows that it or an earlier process still serves.
@@ -176,7 +176,7 @@ impl Predecessor {
 
     /// Reports that this process is ready and waits until the old one stops accepting work. Closes
     /// the sockets that were not taken. It is not an error if the old process has exited.
-    pub async fn confirm(mut self) -> LateSockets {
+    pub async fn confirm(mut self) -> PostReadySockets {
         let mut flows = Vec::new();
         let pid = self.pid();
         for (name, _) in self.sockets.drain(..) {
@@ -215,7 +215,7 @@ impl Predecessor {
                 tracing::warn!(pid, "took over from a process that does not respond")
             }
         }
-        LateSockets { listeners: self.sockets, flows }
+        PostReadySockets { listeners: self.sockets, flows }
     }
 }
 

@@ -1,7 +1,7 @@
 //! Narrows the view of a service to one member. No I/O.
 
 use causeway_model::{ClusterId, EvacuatedShares, Health, MemberName, VipName};
-use causeway_wire::view::{MemberView, NameListing, Offer, ServiceView};
+use causeway_wire::view::{MemberView, Offer, OfferDnsListing, ServiceView};
 
 /// The full name of a `member` of `offer`.
 pub(super) fn name_in(offer: &Offer, member: &MemberView) -> MemberName {
@@ -67,7 +67,7 @@ fn only(member: &MemberView, offer: &Offer) -> Offer {
         total: 1,
         endpoints: endpoint.into_iter().collect(),
         evacuated: EvacuatedShares::default(),
-        listing: NameListing { members: vec![member.clone()], ..NameListing::default() },
+        listing: OfferDnsListing { members: vec![member.clone()], ..OfferDnsListing::default() },
         ..*offer
     }
 }
@@ -93,12 +93,15 @@ mod tests {
             view.offers[0].listing = listing;
             filter.apply(&view).map(|view| view.offers[0].listing.members[0].is_published)
         };
-        let pending = NameListing { is_pending: true, ..NameListing::default() };
-        let empty = NameListing { has_inventory: true, ..NameListing::default() };
+        let pending = OfferDnsListing { is_pending: true, ..OfferDnsListing::default() };
+        let empty = OfferDnsListing { has_inventory: true, ..OfferDnsListing::default() };
         assert_eq!(is_published(pending.clone()), None);
-        assert_eq!(is_published(NameListing { members: vec![pod], ..empty.clone() }), Some(true));
+        assert_eq!(
+            is_published(OfferDnsListing { members: vec![pod], ..empty.clone() }),
+            Some(true)
+        );
         assert_eq!(is_published(pending), Some(true));
-        assert_eq!(is_published(NameListing::default()), Some(true));
+        assert_eq!(is_published(OfferDnsListing::default()), Some(true));
         assert_eq!(is_published(empty), Some(false));
     }
 }

@@ -5,7 +5,9 @@ use crate::outbound::{FlowProxy, InheritedVipSockets};
 use crate::socket_ownership::SocketOwnership;
 use causeway_control::ControlClient;
 use causeway_model::Defaults;
-use causeway_runtime::{Drain, HandoverListener, HandoverSet, LateSockets, Predecessor, Readiness};
+use causeway_runtime::{
+    Drain, HandoverListener, HandoverSet, PostReadySockets, Predecessor, Readiness,
+};
 use sd_notify::NotifyState;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -48,7 +50,7 @@ impl SidecarHotRestart {
                 become_main_process();
                 process.confirm().await
             }
-            None => LateSockets::default(),
+            None => PostReadySockets::default(),
         };
         // must happen before the first DNS query for such a name
         if let Some(inherited) = self.inherited.take() {

@@ -29,7 +29,7 @@ use causeway_wire::addresses::BalancingRules;
 use causeway_wire::cid::rendezvous;
 use causeway_wire::link::MAX_LINK_ENDPOINTS;
 use causeway_wire::view::{
-    EndpointView, ExportSummary, MAX_ENDPOINTS, MAX_LOCALITIES, NameListing, Offer,
+    EndpointView, ExportSummary, MAX_ENDPOINTS, MAX_LOCALITIES, Offer, OfferDnsListing,
 };
 use causeway_wire::{Cid, CidKeys};
 use evacuated_subset::evacuated_subset;
@@ -224,7 +224,7 @@ impl ServiceViews {
     }
 
     /// The names of the ports and members of `name` in this cluster.
-    pub fn listing(&self, name: &ServiceName) -> NameListing {
+    pub fn listing(&self, name: &ServiceName) -> OfferDnsListing {
         let keys = &self.replica.cid_keys(&self.replica.catalog());
         let presence = &self.workloads.read().presence;
         let table = self.platform.read();

@@ -6,7 +6,7 @@ use causeway_model::{Epoch, NodeId, Revision, ServiceHandle, WorkloadId};
 use causeway_wire::evacuation::{PeerEvacuations, PeerLimits, ServiceLimits};
 use causeway_wire::federation::*;
 use causeway_wire::link::*;
-use causeway_wire::view::{MemberView, NameListing, PolicyDigest};
+use causeway_wire::view::{MemberView, OfferDnsListing, PolicyDigest};
 
 pub(crate) fn messages() -> Examples<LinkMessage> {
     let handle = ServiceHandle(0x1122_3344_5566_7788);
@@ -64,7 +64,7 @@ pub(crate) fn messages() -> Examples<LinkMessage> {
                 endpoints: Vec::new(),
                 policy_digest: Some(PolicyDigest([7; 8])),
                 has_silent: true,
-                listing: NameListing {
+                listing: OfferDnsListing {
                     is_pending: false,
                     has_inventory: true,
                     addressing: causeway_model::ServiceAddressing::Headless,

@@ -6,7 +6,7 @@ use causeway_model::inventory::{PlatformMember, PlatformService};
 use causeway_model::{Health, Label, MAX_MEMBERS, PortSet, ServiceAddressing, ServiceName};
 use causeway_presence::PresenceTracker;
 use causeway_wire::CidKeys;
-use causeway_wire::view::{MemberView, NameListing, ServiceView};
+use causeway_wire::view::{MemberView, OfferDnsListing, ServiceView};
 use std::collections::BTreeMap;
 
 /// A larger service is not searched for named hosts, because that happens for each client.
@@ -23,11 +23,13 @@ pub(super) struct ListingSources<'a> {
 }
 
 impl ListingSources<'_> {
-    pub(super) fn listing(&self) -> NameListing {
+    pub(super) fn listing(&self) -> OfferDnsListing {
         let mut hosts = self.named_hosts();
         let named: usize = hosts.values().map(Vec::len).sum();
-        let mut listing =
-            NameListing { has_inventory: self.platform.is_some(), ..NameListing::default() };
+        let mut listing = OfferDnsListing {
+            has_inventory: self.platform.is_some(),
+            ..OfferDnsListing::default()
+        };
         if let Some(service) =
             self.platform.and_then(|platform| platform.inventory.service(self.name))
         {
@@ -130,7 +132,7 @@ pub(super) fn limit_names(view: &mut ServiceView) {
 }
 
 /// The service's name must still lead to the members that are left out.
-fn truncate(listing: &mut NameListing, limit: usize) {
+fn truncate(listing: &mut OfferDnsListing, limit: usize) {
     if listing.members.len() > limit {
         // keeps the lowest ordinals
         listing.members.sort_by_key(|member| member.host.as_str().len());
