@@ -27,6 +27,7 @@ SCENARIOS |= stalled.SCENARIOS
 SCENARIOS["members"] = members.test
 SILENCE = "silence-"
 UNTIMED = ("stable", "denial")
+PASSED_VARIABLES = ("PATH", "CAUSEWAY_LOG", "SOCKET_BUFFERS")
 
 
 def is_seed(scenario: str) -> bool:
@@ -56,7 +57,7 @@ def run_isolated(scenario: str) -> bool:
     done = subprocess.run(
         [*isolate, sys.executable, "-Bu", __file__, "--inside", scenario],
         cwd=directory,
-        env={name: os.environ[name] for name in ("PATH", "CAUSEWAY_LOG") if name in os.environ},
+        env={name: os.environ[name] for name in PASSED_VARIABLES if name in os.environ},
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         text=True,
