@@ -4,10 +4,11 @@ use super::{LocalEndpoint, endpoint_views};
 use crate::state::platform::PlatformState;
 use causeway_model::inventory::{PlatformMember, PlatformService};
 use causeway_model::{Health, Label, MAX_MEMBERS, PortSet, ServiceAddressing, ServiceName};
-use causeway_presence::PresenceTracker;
+use causeway_presence::{PresenceTracker, WorkloadRow};
 use causeway_wire::CidKeys;
 use causeway_wire::view::{MemberView, OfferDnsListing, ServiceView};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// A larger service is not searched for named hosts, because that happens for each client.
 const MAX_SEARCHED: usize = 4 * MAX_MEMBERS;
@@ -33,7 +34,7 @@ impl ListingSources<'_> {
         if let Some(service) =
             self.platform.and_then(|platform| platform.inventory.service(self.name))
         {
-            if service.addressing != ServiceAddressing::Balanced && !self.has_unnamed_host(service)
+            if service.addressing != ServiceAddressing::Headless || !self.has_unnamed_host(service)
             {
                 listing.addressing = service.addressing;
             }
@@ -57,7 +58,11 @@ impl ListingSources<'_> {
             .filter_map(|pod| self.platform?.inventory.instance(&pod.instance));
         let mut identities: Vec<_> = pods.map(|pod| &pod.identity).collect();
         identities.dedup();
-        let mut rows = self.presence.endpoints(self.name).take(MAX_SEARCHED);
+        // the proxies of an export drain once its first pod with a sidecar has started
+        let takes_calls = |row: &&Arc<WorkloadRow>| {
+            row.service(self.name).is_some_and(|served| served.health != Health::Draining)
+        };
+        let mut rows = self.presence.endpoints(self.name).take(MAX_SEARCHED).filter(takes_calls);
         rows.any(|row| row.member.is_none() && !identities.contains(&&row.identity))
     }
 
