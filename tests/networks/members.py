@@ -2,10 +2,12 @@
 
 import errno
 import socket
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from itertools import product
 from pathlib import Path
+from signal import SIGCONT, SIGSTOP
 from threading import Thread
 
 from cluster import Cluster
@@ -79,20 +81,42 @@ def expect_no_failover(client: Member, server: Member) -> None:
     for _ in range(2):
         with suppress(OSError):
             expect(not client.call(address), "another member has answered")
+    expect_connect_error(client, address, errno.ECONNREFUSED)
     server.cluster.start_member(server.index, PORT)
     expect(client.resolve(server.name) == [address], "the address has changed")
-    expect_addresses(client, server)
+    wait_for("the member is back", partial(expect_addresses, client, server))
+
+
+def expect_connect_error(client: Member, address: str, code: int) -> None:
+    """EAGAIN stands for no response."""
+
+    def attempt() -> None:
+        with new_socket(client.host) as connection:
+            connection.settimeout(0.5)
+            expect((got := connection.connect_ex((address, PORT))) == code, f"it returns {got}")
+
+    wait_for(f"connect() returns {errno.errorcode[code]}", attempt)
+
+
+def expect_silence(
+    client: Member, server: Member, begin: Callable[[], None], end: Callable[[], None]
+) -> None:
+    """As with TCP, an attempt gets no response during the silence, and succeeds after it."""
+    [address] = client.resolve(server.name)
+    begin()
+    expect_connect_error(client, address, errno.EAGAIN)
+    with new_socket(client.host) as connection:
+        connection.setblocking(False)
+        connection.connect_ex((address, PORT))
+        end()
+        connection.settimeout(8)
+        expect(connection.recv(999).decode().startswith(server.name), "the attempt has failed")
 
 
 def expect_closed_port(client: Member, server: Member) -> None:
     [address] = client.resolve(server.name)
-
-    def expect_refusal() -> None:
-        with new_socket(client.host) as connection:
-            expect(connection.connect_ex((address, PORT)) == errno.ECONNREFUSED, "it connects")
-
     server.tcp.shutdown(socket.SHUT_RD)
-    wait_for("connect() is refused", expect_refusal)
+    expect_connect_error(client, address, errno.ECONNREFUSED)
     server.listen()
     wait_for("the port is open again", partial(expect_addresses, client, server))
 
@@ -103,7 +127,7 @@ def test() -> None:
     sites = Site("a", size=3), Site("b")
     for site in sites:
         site.create()
-    _line = Line(*sites, mbit=50)
+    line = Line(*sites, mbit=50)
     a, b = (Cluster(site, "--defaults 0.3") for site in sites)
     a.accept(b)
     members = [Member(cluster, index) for cluster in (a, b) for index in (20, 21)]
@@ -117,3 +141,8 @@ def test() -> None:
     for server in members[1:3]:
         expect_closed_port(client, server)
         expect_no_failover(client, server)
+        send = server.cluster.processes[server.index].send_signal
+        expect_silence(client, server, partial(send, SIGSTOP), partial(send, SIGCONT))
+    # in the end, the link stays stale for 16 s after it has returned
+    for _ in range(6):
+        expect_silence(client, members[2], partial(line.drop, ""), line.repair)

@@ -96,6 +96,11 @@ impl EndpointCache {
         self.cached.get(&handle).is_some_and(|cached| cached.has_silent)
     }
 
+    /// Whether any endpoint of the service has a name.
+    pub fn has_members(&self, handle: ServiceHandle) -> bool {
+        self.cached.get(&handle).is_some_and(|cached| !cached.listing.members.is_empty())
+    }
+
     /// The names that came with the endpoints of `handle`.
     pub fn listing(&self, handle: ServiceHandle) -> OfferDnsListing {
         match self.cached.get(&handle) {

@@ -53,6 +53,7 @@ pub struct PeerImports {
     frozen: bool,
     activity: PeerActivity,
     stale: bool,
+    unreachable: bool,
     /// Whether stale imports are hidden from queries.
     withheld: bool,
     /// Counts incoming events.
@@ -76,6 +77,7 @@ impl PeerImports {
             frozen: true,
             activity: PeerActivity::default(),
             stale: false,
+            unreachable: false,
             withheld: false,
             event: 0,
             adopted: 0,
@@ -211,6 +213,11 @@ impl PeerImports {
         self.activity.stale_for(now)
     }
 
+    /// Whether the peer is stale, and has not recovered.
+    pub fn is_unreachable(&self) -> bool {
+        self.unreachable
+    }
+
     /// The rules.
     pub fn rules(&self) -> &ImportRules {
         &self.rules
@@ -309,6 +316,9 @@ impl PeerImports {
             self.stale = silent.is_some();
             change.staleness = Some(self.stale);
         }
+        let unreachable = self.stale && self.activity.is_unresponsive(now);
+        change.has_reachability |= unreachable != self.unreachable;
+        self.unreachable = unreachable;
         if self.activity.is_unresponsive(now) && self.withdraw_at().is_some_and(|at| at <= now) {
             self.withdraw(&mut change);
         }

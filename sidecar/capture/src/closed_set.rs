@@ -6,8 +6,9 @@
 
 use socket2::{Domain, Socket, Type};
 use std::collections::BTreeSet;
+use std::fmt;
 use std::io::{self, ErrorKind};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{AddrParseError, IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
@@ -15,6 +16,9 @@ use std::str::FromStr;
 pub(crate) const ADD_PORT: u16 = 15007;
 /// The destination port of a marker that opens it again.
 pub(crate) const DELETE_PORT: u16 = 15008;
+/// The same two for a [`SilentAddress`].
+pub(crate) const ADD_SILENT_PORT: u16 = 15009;
+pub(crate) const DELETE_SILENT_PORT: u16 = 15010;
 /// Distinguishes markers from the sidecar's other datagrams.
 pub(crate) const MARKER_TTL: u32 = 1;
 /// The same for markers that close and open their own destination address and port.
@@ -32,6 +36,24 @@ pub type ClosedAddresses = ClosedSet<IpAddr>;
 pub type ClosedSockets = ClosedSet<SocketAddr>;
 /// The UDP ports that other hosts cannot reach, except with replies.
 pub type ClosedUdpPorts = ClosedSet<u16>;
+
+/// A destination to which the application's connection attempts get no response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SilentAddress(pub IpAddr);
+
+impl FromStr for SilentAddress {
+    type Err = AddrParseError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        text.parse().map(Self)
+    }
+}
+
+impl fmt::Display for SilentAddress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
 
 /// Something that markers can close.
 pub trait Closable: Copy + Ord + FromStr + ToString {
@@ -58,6 +80,18 @@ impl Closable for IpAddr {
 
     fn opening_marker(self) -> SocketAddr {
         (self.to_canonical(), DELETE_PORT).into()
+    }
+}
+
+impl Closable for SilentAddress {
+    const JOURNAL: &str = "silent-addresses";
+
+    fn closing_marker(self) -> SocketAddr {
+        (self.0, ADD_SILENT_PORT).into()
+    }
+
+    fn opening_marker(self) -> SocketAddr {
+        (self.0, DELETE_SILENT_PORT).into()
     }
 }
 

@@ -31,7 +31,9 @@ mod socket;
 mod source_selector;
 mod transparent;
 
-pub use closed_set::{Closable, ClosedAddresses, ClosedSet, ClosedSockets, ClosedUdpPorts};
+pub use closed_set::{
+    Closable, ClosedAddresses, ClosedSet, ClosedSockets, ClosedUdpPorts, SilentAddress,
+};
 pub use config::{
     CaptureConfig, CaptureMode, CaptureOptions, DNS_PORT, HostInfo, INBOUND_PORT, InboundMode,
     LocalHost, OUTBOUND_PORT,

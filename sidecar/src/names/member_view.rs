@@ -65,9 +65,14 @@ fn only(member: &MemberView, offer: &Offer) -> Offer {
         // with a count, the linked cluster's gateway could be asked to pick any endpoint
         healthy: 0,
         total: 1,
+        has_silent: endpoint.is_none() && (offer.has_silent || offer.listing.has_silent_member),
         endpoints: endpoint.into_iter().collect(),
         evacuated: EvacuatedShares::default(),
-        listing: OfferDnsListing { members: vec![member.clone()], ..OfferDnsListing::default() },
+        listing: OfferDnsListing {
+            members: vec![member.clone()],
+            is_unreachable: offer.listing.is_unreachable,
+            ..OfferDnsListing::default()
+        },
         ..*offer
     }
 }

@@ -1,13 +1,14 @@
-//! Makes the kernel refuse connections to the closed ports of pods and members.
+//! Makes the kernel refuse connections to the closed ports of pods and members, and leave those to
+//! silent members unanswered.
 //!
 //! A client with a list of hosts, such as libpq, tries the next one only if `connect` fails.
 
 use crate::config::SidecarConfig;
 use crate::names::ServiceWatch;
 use crate::socket_ownership::SocketOwnership;
-use causeway_capture::{CaptureMode, ClosedSockets};
+use causeway_capture::{CaptureMode, ClosedSet, ClosedSockets, SilentAddress};
 use causeway_control::ControlClient;
-use causeway_model::{Vip, VipRange};
+use causeway_model::{Transport, Vip, VipRange};
 use causeway_wire::view::ServiceView;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,15 +23,62 @@ pub(super) struct ClosedSocketUpdater(Arc<Mutex<ClosedSocketState>>);
 
 struct ClosedSocketState {
     /// Set once this process owns the sockets. Two writers would lose each other's entries.
-    kernel: Option<ClosedSockets>,
+    kernel: Option<KernelSets>,
     ownership: SocketOwnership,
     state_dir: PathBuf,
     range: VipRange,
     /// `None` without gateways. Nothing is closed then, because nobody would report an opening.
     pods: Option<BTreeSet<SocketAddr>>,
     /// By subscription, because one name can have two for a moment.
-    members: BTreeMap<u64, Vec<SocketAddr>>,
+    members: BTreeMap<u64, (Vip, MemberOutage)>,
     next_id: u64,
+}
+
+struct KernelSets {
+    closed: ClosedSockets,
+    silent: ClosedSet<SilentAddress>,
+}
+
+/// Why `connect` to a member would not succeed without the mesh.
+#[derive(PartialEq)]
+enum MemberOutage {
+    /// Its sidecar or its cluster may respond again.
+    Silent,
+    /// It has no sidecar that this one may call, so all of these TCP ports are closed.
+    Absent(Vec<u16>),
+    /// Its application does not listen there.
+    ClosedPorts(Vec<u16>),
+}
+
+impl MemberOutage {
+    fn of(view: &ServiceView) -> Option<Self> {
+        let offer = view.offers.first()?;
+        let member = offer.listing.members.first()?;
+        if offer.listing.is_unreachable || offer.has_silent {
+            return Some(Self::Silent);
+        }
+        if member.endpoint.is_none() {
+            let keys = offer.ports.iter().map(|port| port.key());
+            let tcp = keys.filter(|key| key.transport == Transport::Tcp);
+            return Some(Self::Absent(tcp.map(|key| key.port).collect()));
+        }
+        (!member.closed_ports.is_empty()).then(|| Self::ClosedPorts(member.closed_ports.clone()))
+    }
+
+    /// Such attempts do not reach the sidecar, so they are not in the access log.
+    fn log(&self, view: &ServiceView) {
+        let effect = match self {
+            Self::Silent => "wait: it or its cluster does not respond",
+            Self::Absent(_) => "are refused: it has no sidecar that this one may call",
+            Self::ClosedPorts(_) => "are refused at the ports where it does not listen",
+        };
+        if let Some(offer) = view.offers.first()
+            && let Some(member) = offer.listing.members.first()
+        {
+            let name = format!("{}.{}.{}", member.host, offer.cluster.name, view.name);
+            tracing::info!("new connections to the member {name} {effect}");
+        }
+    }
 }
 
 impl ClosedSocketUpdater {
@@ -88,31 +136,42 @@ impl ClosedSocketUpdater {
 
 impl ClosedSocketState {
     fn set_member(&mut self, id: u64, vip: Vip, view: Option<&ServiceView>) {
-        let ips: [IpAddr; 2] = [self.range.v4(vip).into(), vip.v6().into()];
-        let offers = view.iter().flat_map(|view| &view.offers);
-        let current = offers.filter(|offer| offer.stale_for.is_none());
-        let members = current.flat_map(|offer| &offer.listing.members);
-        let ports = members.flat_map(|member| &member.closed_ports).filter(|port| **port != 0);
-        let now: Vec<_> = ports.flat_map(|port| ips.map(|ip| SocketAddr::new(ip, *port))).collect();
-        let has_changed = self.members.remove(&id).unwrap_or_default() != now;
-        if !now.is_empty() {
-            self.members.insert(id, now);
+        let now = view.and_then(MemberOutage::of);
+        if self.members.get(&id).map(|(_, outage)| outage) == now.as_ref() {
+            return;
         }
-        if has_changed {
-            self.apply();
+        self.members.remove(&id);
+        if let Some((outage, view)) = now.zip(view) {
+            outage.log(view);
+            self.members.insert(id, (vip, outage));
         }
+        self.apply();
+    }
+
+    fn wanted(&self) -> (BTreeSet<SocketAddr>, BTreeSet<SilentAddress>) {
+        let Some(mut closed) = self.pods.clone() else { return Default::default() };
+        let mut silent = BTreeSet::new();
+        for (vip, outage) in self.members.values() {
+            let ips: [IpAddr; 2] = [self.range.v4(*vip).into(), vip.v6().into()];
+            match outage {
+                MemberOutage::Silent => silent.extend(ips.map(SilentAddress)),
+                MemberOutage::Absent(ports) | MemberOutage::ClosedPorts(ports) => {
+                    for port in ports.iter().filter(|port| **port != 0) {
+                        closed.extend(ips.map(|ip| SocketAddr::new(ip, *port)));
+                    }
+                }
+            }
+        }
+        (closed, silent)
     }
 
     fn apply(&mut self) {
         if self.ownership.is_released() {
             return;
         }
+        let (closed, silent) = self.wanted();
         let Some(kernel) = &mut self.kernel else { return };
-        let wanted = match &self.pods {
-            Some(pods) => pods.iter().chain(self.members.values().flatten()).copied().collect(),
-            None => BTreeSet::new(),
-        };
-        if let Err(error) = kernel.set(&wanted) {
+        if let Err(error) = kernel.closed.set(&closed).and(kernel.silent.set(&silent)) {
             tracing::warn!(
                 %error,
                 "cannot update the closed ports in the capture rules: restart the sidecar"
@@ -121,8 +180,9 @@ impl ClosedSocketState {
     }
 }
 
-fn open_all(state_dir: &Path) -> Option<ClosedSockets> {
+fn open_all(state_dir: &Path) -> Option<KernelSets> {
     ClosedSockets::open(state_dir)
+        .and_then(|closed| Ok(KernelSets { closed, silent: ClosedSet::open(state_dir)? }))
         .inspect_err(|error| tracing::debug!(%error, "closed ports will look open"))
         .ok()
 }

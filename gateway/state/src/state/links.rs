@@ -323,6 +323,10 @@ impl LinkedCluster {
         let mut services = change.changed;
         if change.staleness.is_some() {
             services.extend(self.imports.retained(None).map(|import| import.name()));
+        } else if change.has_reachability {
+            let imports = self.imports.retained(None);
+            let affected = imports.filter(|import| self.endpoints.has_members(import.handle()));
+            services.extend(affected.map(|import| import.name()));
         }
         services
     }

@@ -117,12 +117,16 @@ impl ServiceViews {
         let mut merged = self.merged(&catalog, &sources, &keys, name, requester, rules.as_mut());
         for offer in &mut merged.view.offers {
             offer.listing = match offer.handle.zip(sources.peers.get(&offer.cluster.id)) {
-                Some((handle, peer)) => peer.endpoints.listing(handle),
-                None => {
-                    let platform = platform.platform.as_ref();
-                    ListingSources { name, presence: sources.presence, platform, keys: &keys }
-                        .listing()
-                }
+                Some((handle, peer)) => OfferDnsListing {
+                    is_unreachable: peer.imports.is_unreachable(),
+                    ..peer.endpoints.listing(handle)
+                },
+                None => self.own_listing(&ListingSources {
+                    name,
+                    presence: sources.presence,
+                    platform: platform.platform.as_ref(),
+                    keys: &keys,
+                }),
             };
         }
         limit_names(&mut merged.view);
@@ -228,7 +232,19 @@ impl ServiceViews {
         let keys = &self.replica.cid_keys(&self.replica.catalog());
         let presence = &self.workloads.read().presence;
         let table = self.platform.read();
-        ListingSources { name, presence, platform: table.platform.as_ref(), keys }.listing()
+        self.own_listing(&ListingSources {
+            name,
+            presence,
+            platform: table.platform.as_ref(),
+            keys,
+        })
+    }
+
+    fn own_listing(&self, sources: &ListingSources<'_>) -> OfferDnsListing {
+        let mut listing = sources.listing();
+        listing.has_silent_member =
+            !listing.members.is_empty() && self.workloads.deaths.lock().has_silent(sources.name);
+        listing
     }
 
     /// [`Offer::has_silent`] of this cluster's offer of `name`.

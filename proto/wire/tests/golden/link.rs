@@ -67,6 +67,8 @@ pub(crate) fn messages() -> Examples<LinkMessage> {
                 listing: OfferDnsListing {
                     is_pending: false,
                     has_inventory: true,
+                    has_silent_member: true,
+                    is_unreachable: false,
                     addressing: causeway_model::ServiceAddressing::Headless,
                     named_ports: vec![("pg".parse().unwrap(), causeway_model::PortKey::tcp(5432))],
                     members: vec![MemberView {

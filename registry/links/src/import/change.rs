@@ -20,6 +20,8 @@ pub struct ImportChange {
     pub over_cap: u64,
     /// Set when the peer's imports became stale (`true`) or fresh (`false`).
     pub staleness: Option<bool>,
+    /// Whether [`PeerImports::is_unreachable`](crate::PeerImports::is_unreachable) has changed.
+    pub has_reachability: bool,
 }
 
 impl ImportChange {

@@ -378,7 +378,8 @@ impl ServiceReports {
             let reports = self.reports.iter().filter(|report| report.lost == lost);
             let offers = reports.flat_map(|report| &report.view.offers);
             offers.filter(|offer| offer.cluster.id == cluster).max_by_key(|offer| {
-                (offer.stale_for.is_none(), offer.healthy > 0, offer.endpoints.len())
+                let link = (offer.stale_for.is_none(), !offer.listing.is_unreachable);
+                (link, offer.healthy > 0, offer.endpoints.len())
             })
         };
         let live = best(false);

@@ -56,7 +56,9 @@ async fn check(state: GatewayState, workload: WorkloadId, earlier: LivenessCheck
         state.changes.notify(StateChange::WorkloadGone(workload));
     }
     let mut services = state.workloads.deaths.lock().end_wait(Instant::now(), workload);
-    services.retain(|service| !state.workloads.has_healthy(service));
+    services.retain(|service| {
+        !state.workloads.has_healthy(service) || !state.services.listing(service).members.is_empty()
+    });
     if !services.is_empty() {
         state.changes.notify_services(services);
     }

@@ -3,13 +3,20 @@
 use super::inbound::exempt_sources;
 use super::{NftChain, NftFeature, SYN_ONLY, not_sidecar};
 use crate::closed_set::{
-    ADD_ADDRESS, ADD_PORT, ADD_SOCKET_TTL, DELETE_ADDRESS, DELETE_PORT, DELETE_SOCKET_TTL,
-    MARKER_TTL,
+    ADD_ADDRESS, ADD_PORT, ADD_SILENT_PORT, ADD_SOCKET_TTL, DELETE_ADDRESS, DELETE_PORT,
+    DELETE_SILENT_PORT, DELETE_SOCKET_TTL, MARKER_TTL,
 };
 use crate::config::RedirectConfig;
 
 /// Elements never expire, but the kernel frees deleted ones only in sets with `timeout`.
 const SET_OPTIONS: &str = "flags dynamic, timeout; gc-interval 30s;";
+/// The action, the set and the destination port of each marker for a whole address.
+const ADDRESS_MARKERS: [(&str, &str, u16); 4] = [
+    ("add", "closed", ADD_PORT),
+    ("delete", "closed", DELETE_PORT),
+    ("add", "silent", ADD_SILENT_PORT),
+    ("delete", "silent", DELETE_SILENT_PORT),
+];
 
 pub(super) fn feature(redirect: &RedirectConfig) -> NftFeature {
     // Runs before NAT replaces the destination.
@@ -28,6 +35,11 @@ pub(super) fn feature(redirect: &RedirectConfig) -> NftFeature {
             format!("closed {family} ports"),
             format!("{SYN_ONLY} {ip} daddr . tcp dport @{set} {others} reject with tcp reset"),
         );
+        chain.sets.push(format!("silent_{family} {{ type {family}_addr; {SET_OPTIONS} }}"));
+        chain.rule(
+            format!("silent {family} addresses"),
+            format!("{SYN_ONLY} {ip} daddr @silent_{family} {others} drop"),
+        );
     }
     chain.rule("markers are the sidecar's", format!("{others} return"));
     chain.sets.push(format!("closed_udp {{ type inet_service; {SET_OPTIONS} }}"));
@@ -40,16 +52,16 @@ pub(super) fn feature(redirect: &RedirectConfig) -> NftFeature {
     }
     for (family, ip, ttl) in families {
         let marker = format!("{ip} {ttl} {MARKER_TTL} udp dport");
-        for (action, port) in [("add", ADD_PORT), ("delete", DELETE_PORT)] {
+        for (action, set, port) in ADDRESS_MARKERS {
             chain.rule(
-                format!("{action} a closed {family} address"),
-                format!("{marker} {port} {action} @closed_{family} {{ {ip} daddr }}"),
+                format!("{action} a {set} {family} address"),
+                format!("{marker} {port} {action} @{set}_{family} {{ {ip} daddr }}"),
             );
         }
         // A rule of its own, because a rule ends early if its set is full.
         chain.rule(
             format!("{family} markers"),
-            format!("{marker} {{ {ADD_PORT}, {DELETE_PORT} }} drop"),
+            format!("{marker} {ADD_PORT}-{DELETE_SILENT_PORT} drop"),
         );
         for (action, value) in [("add", ADD_SOCKET_TTL), ("delete", DELETE_SOCKET_TTL)] {
             let marker = format!("{ip} {ttl} {value} meta l4proto udp");
