@@ -7,6 +7,7 @@ mod cgroup;
 mod pressure;
 mod read_pacer;
 mod reserve;
+mod socket_buffers;
 mod waiting_budget;
 
 pub use admission::{
@@ -22,6 +23,7 @@ pub use pressure::{
 };
 pub use read_pacer::{ReadPacer, unread_bytes, was_pacing_within};
 pub use reserve::{AdmissionClass, MemoryReserveSlot};
+pub use socket_buffers::local_socket_buffer;
 pub use waiting_budget::{MemoryLimitError, WaitingConnectionPermit};
 
 use crate::clock::next_tick;

@@ -29,6 +29,17 @@ pub(crate) fn set_tcp_options(socket: &Socket, addr: SocketAddr) -> io::Result<(
     socket.set_tcp_nodelay(true)
 }
 
+/// Sizes the buffers of the next connection of `socket`, for a peer on this host.
+pub(crate) fn size_local_buffers(socket: &Socket) {
+    let Some(bytes) = causeway_runtime::memory::local_socket_buffer() else { return };
+    let unsent = MAX_UNSENT.min(u32::try_from(bytes / 4).unwrap_or(u32::MAX));
+    // the kernel doubles the size
+    let result = socket.set_recv_buffer_size(bytes / 2).and(socket.set_tcp_notsent_lowat(unsent));
+    if let Err(error) = result {
+        tracing::debug!(%error, "keeping the default socket buffers");
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

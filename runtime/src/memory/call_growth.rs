@@ -29,6 +29,10 @@ impl Drop for CallMemoryGuard {
     }
 }
 
+pub(super) fn open_calls() -> u64 {
+    OPEN_CALLS.load(Relaxed)
+}
+
 /// The full estimate for all open calls.
 pub(super) fn open_bytes() -> u64 {
     OPEN_CALLS.load(Relaxed) * CALL_BYTES

@@ -5,6 +5,7 @@
 
 use super::admission::OutboundAdmission;
 use super::error::OutboundError;
+use crate::tcp_options::size_local_buffers;
 use causeway_capture::original_destination;
 use causeway_runtime::WorkerPlacement;
 use causeway_runtime::memory::{self, AdmissionClass, MemoryReserveSlot, WaitingConnectionPermit};
@@ -12,6 +13,7 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use rustix::net::{RecvFlags, recv};
+use socket2::SockRef;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -23,7 +25,7 @@ use tokio::time::{sleep, timeout};
 /// A socket in the kernel, and its entry here.
 const SOCKET_BYTES: u64 = 5 << 10;
 /// Linux's first receive buffer, which an upload fills.
-const RECEIVE_BUFFER_BYTES: u64 = 128 << 10;
+const RECEIVE_BUFFER_BYTES: usize = 128 << 10;
 /// Until they count as waiting, a listener's connections take at most the limit divided by this.
 const UNCOUNTED_DIVISOR: u64 = 64;
 const MIN_UNCOUNTED: u64 = 4;
@@ -31,7 +33,7 @@ const MAX_UNCOUNTED: u64 = 256;
 /// The time for a client to send its first bytes.
 const CLASSIFICATION_DELAY: Duration = Duration::from_millis(20);
 const FIRST_BYTES_TIMEOUT: Duration = Duration::from_millis(100);
-/// A client that sends this much at once is uploading.
+/// A client that sends this much at once, or a quarter of its receive buffer, is uploading.
 const UPLOAD_BYTES: usize = 16 << 10;
 /// Enough for an HTTP/1 method and the start of a path.
 const PREFIX_BYTES: usize = 8;
@@ -61,6 +63,8 @@ impl ConnectionSpawner {
 /// A listener, and the connections from it that wait for memory.
 pub(super) struct AcceptQueue<'a> {
     listener: &'a TcpListener,
+    /// Whether all clients are on this host.
+    is_local: bool,
     admission: &'a OutboundAdmission,
     /// Each yields `None` if it was refused.
     waiting: FuturesUnordered<BoxFuture<'a, Option<IncomingConnection>>>,
@@ -72,10 +76,12 @@ pub(super) struct AcceptQueue<'a> {
 
 impl<'a> AcceptQueue<'a> {
     pub(super) fn new(listener: &'a TcpListener, admission: &'a OutboundAdmission) -> Self {
-        let fitting = memory::limit().unwrap_or(0) / UNCOUNTED_DIVISOR / memory_bytes(UPLOAD_BYTES);
+        let fitting =
+            memory::limit().unwrap_or(0) / UNCOUNTED_DIVISOR / memory_bytes(RECEIVE_BUFFER_BYTES);
         let permits = fitting.clamp(MIN_UNCOUNTED, MAX_UNCOUNTED) as usize;
         Self {
             listener,
+            is_local: listener.local_addr().is_ok_and(|addr| addr.ip().is_loopback()),
             admission,
             waiting: FuturesUnordered::new(),
             uncounted: Arc::new(Semaphore::new(permits)),
@@ -86,6 +92,9 @@ impl<'a> AcceptQueue<'a> {
     /// The next connection that may start. After the drain has begun, only those that were waiting.
     pub(super) async fn next(&mut self) -> Option<io::Result<IncomingConnection>> {
         loop {
+            if self.is_local {
+                size_local_buffers(&SockRef::from(self.listener));
+            }
             let accept = async {
                 let permit = Arc::clone(&self.uncounted).acquire_owned().await.ok();
                 (self.listener.accept().await, permit)
@@ -145,34 +154,37 @@ async fn reserve_slot(
 ) -> Result<MemoryReserveSlot, OutboundError> {
     // in some protocols, the server speaks first
     let _ = timeout(FIRST_BYTES_TIMEOUT, tcp.readable()).await;
-    if memory::unread_bytes(tcp) < UPLOAD_BYTES {
+    let capacity = SockRef::from(tcp).recv_buffer_size().unwrap_or(RECEIVE_BUFFER_BYTES);
+    let upload_bytes = UPLOAD_BYTES.min(capacity / 4);
+    if memory::unread_bytes(tcp) < upload_bytes {
         sleep(CLASSIFICATION_DELAY).await;
     }
-    let (class, unread) = classify(tcp, from);
+    let unread = memory::unread_bytes(tcp);
+    let is_upload = unread >= upload_bytes;
+    let class = classify(tcp, from, is_upload);
     if let Some(slot) = class.try_reserve() {
         return Ok(slot);
     }
-    let _counted = WaitingConnectionPermit::acquire(class, memory_bytes(unread)).await?;
+    let bytes = memory_bytes(if is_upload { capacity } else { unread });
+    let _counted = WaitingConnectionPermit::acquire(class, bytes).await?;
     drop(uncounted);
     Ok(class.reserve().await)
 }
 
-/// What a waiting connection with `unread` bytes takes of the limit.
-fn memory_bytes(unread: usize) -> u64 {
-    let buffer = if unread < UPLOAD_BYTES { unread as u64 } else { RECEIVE_BUFFER_BYTES };
-    SOCKET_BYTES + if memory::counts_socket_buffers() { buffer } else { 0 }
+/// What a waiting connection with `buffered` bytes takes of the limit.
+fn memory_bytes(buffered: usize) -> u64 {
+    SOCKET_BYTES + if memory::counts_socket_buffers() { buffered as u64 } else { 0 }
 }
 
 /// Uploads to one address form a class. Other connections also differ by client and first text.
-/// Also returns the number of unread bytes, up to [`UPLOAD_BYTES`].
-fn classify(tcp: &TcpStream, from: SocketAddr) -> (AdmissionClass, usize) {
+fn classify(tcp: &TcpStream, from: SocketAddr, is_upload: bool) -> AdmissionClass {
     let to = original_destination(tcp).or_else(|_| tcp.local_addr()).ok();
-    let mut buffer = [0; UPLOAD_BYTES];
-    let count = recv(tcp, &mut buffer[..], RecvFlags::PEEK).map_or(0, |(count, _)| count);
-    if count == UPLOAD_BYTES {
-        return (AdmissionClass::for_connection(to), count);
+    if is_upload {
+        return AdmissionClass::for_connection(to);
     }
+    let mut prefix = [0; PREFIX_BYTES];
+    let count = recv(tcp, &mut prefix[..], RecvFlags::PEEK).map_or(0, |(count, _)| count);
     let is_text = |byte: &&u8| byte.is_ascii_alphabetic() || b" /".contains(byte);
-    let length = buffer[..PREFIX_BYTES].iter().take_while(is_text).count();
-    (AdmissionClass::for_connection((to, from.ip(), &buffer[..length])), count)
+    let length = prefix.iter().take(count).take_while(is_text).count();
+    AdmissionClass::for_connection((to, from.ip(), &prefix[..length]))
 }

@@ -1,7 +1,7 @@
 //! Opens one TCP connection to the application.
 
 use super::source_port::defer_port_choice;
-use crate::tcp_options::set_tcp_options;
+use crate::tcp_options::{set_tcp_options, size_local_buffers};
 use causeway_capture::SourceSelector;
 use socket2::{Domain, Socket, Type};
 use std::io;
@@ -20,6 +20,10 @@ pub(super) async fn connect_to(addr: SocketAddr, from: Option<IpAddr>) -> io::Re
         socket.bind(&SocketAddr::new(ip, 0).into())?;
     }
     set_tcp_options(&socket, addr)?;
+    // the path to another host needs larger buffers, as long as there is room
+    if from.is_some() || addr.ip().is_loopback() || causeway_runtime::memory::is_short() {
+        size_local_buffers(&socket);
+    }
     connect(socket, addr).await
 }
 
@@ -35,6 +39,7 @@ pub(super) async fn connect_as(
     selector.bind(&socket)?;
     // the packets travel over loopback
     set_tcp_options(&socket, (Ipv4Addr::LOCALHOST, port).into())?;
+    size_local_buffers(&socket);
     connect(socket, addr).await
 }
 
