@@ -32,6 +32,7 @@ const MIN_UNCOUNTED: u64 = 4;
 const MAX_UNCOUNTED: u64 = 256;
 /// The time for a client to send its first bytes.
 const CLASSIFICATION_DELAY: Duration = Duration::from_millis(20);
+const UPLOAD_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const FIRST_BYTES_TIMEOUT: Duration = Duration::from_millis(100);
 /// A client that sends this much at once, or a quarter of its receive buffer, is uploading.
 const UPLOAD_BYTES: usize = 16 << 10;
@@ -166,8 +167,22 @@ async fn reserve_slot(
         return Ok(slot);
     }
     let bytes = memory_bytes(if is_upload { capacity } else { unread });
-    let _counted = WaitingConnectionPermit::acquire(class, bytes).await?;
+    let counted = WaitingConnectionPermit::acquire(class, bytes).await?;
     drop(uncounted);
+    if is_upload || !memory::counts_socket_buffers() {
+        return Ok(class.reserve().await);
+    }
+    let late_upload = async {
+        while memory::unread_bytes(tcp) < upload_bytes {
+            sleep(UPLOAD_CHECK_INTERVAL).await;
+        }
+    };
+    tokio::select! {
+        slot = class.reserve() => return Ok(slot),
+        () = late_upload => drop(counted),
+    }
+    let class = classify(tcp, from, true);
+    let _counted = WaitingConnectionPermit::acquire(class, memory_bytes(capacity)).await?;
     Ok(class.reserve().await)
 }
 
