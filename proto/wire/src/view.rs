@@ -88,8 +88,9 @@ pub struct OfferDnsListing {
     /// The endpoints that have names.
     #[serde(deserialize_with = "at_most::<_, _, MAX_MEMBERS>")]
     pub members: Vec<MemberView>,
-    /// A member without an endpoint may only be silent.
-    pub has_silent_member: bool,
+    /// The former endpoints that may only be silent, if the service has members.
+    #[serde(deserialize_with = "at_most::<_, _, MAX_MEMBERS>")]
+    pub silent_endpoints: Vec<WorkloadId>,
     /// The linked cluster does not respond. Unlike [`Offer::stale_for`], this ends once it does.
     pub is_unreachable: bool,
 }

@@ -68,7 +68,8 @@ impl EndpointCache {
         if let Some(cached) = self.cached.get(&accepted.handle)
             && accepted.listing.knows_less_than(&cached.listing)
         {
-            accepted.listing.clone_from(&cached.listing);
+            let silent_endpoints = accepted.listing.silent_endpoints;
+            accepted.listing = OfferDnsListing { silent_endpoints, ..cached.listing.clone() };
             // nobody would report that they open
             accepted.listing.members.iter_mut().for_each(|member| member.closed_ports.clear());
         }

@@ -196,7 +196,9 @@ impl PeerImports {
             .into_iter()
             .chain(withdraw)
             .chain(self.eject_at());
-        let passing = passing.chain(active_until);
+        // a peer that has recovered can fall silent again while it still counts as stale
+        let unreachable_at = self.activity.next_change(false).filter(|_| !self.unreachable);
+        let passing = passing.chain(active_until).chain(unreachable_at);
         let nodes =
             self.nodes.iter().filter_map(|(id, n)| n.poll_timeout(self.active_nodes.contains(id)));
         passing

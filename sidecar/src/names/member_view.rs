@@ -1,6 +1,6 @@
 //! Narrows the view of a service to one member. No I/O.
 
-use causeway_model::{ClusterId, EvacuatedShares, Health, MemberName, VipName};
+use causeway_model::{ClusterId, EvacuatedShares, Health, MemberName, VipName, WorkloadId};
 use causeway_wire::view::{MemberView, Offer, OfferDnsListing, ServiceView};
 
 /// The full name of a `member` of `offer`.
@@ -12,11 +12,13 @@ pub(super) fn name_in(offer: &Offer, member: &MemberView) -> MemberName {
 pub(crate) struct MemberFilter {
     name: VipName,
     last: Option<(ClusterId, MemberView)>,
+    /// The last sidecar that the member was seen with.
+    instance: Option<WorkloadId>,
 }
 
 impl MemberFilter {
     pub(crate) fn new(name: VipName) -> Self {
-        Self { name, last: None }
+        Self { name, last: None, instance: None }
     }
 
     /// A view whose only endpoint is the member's. `None` until its cluster may have listed it.
@@ -37,7 +39,9 @@ impl MemberFilter {
                     *member = MemberView { is_published: false, endpoint: None, ..member.clone() }
                 }
             }
-            narrowed.offers.push(only(member, offer));
+            self.instance = member.endpoint.as_ref().map(|one| one.instance).or(self.instance);
+            let has_silent = member.endpoint.is_none() && may_be_silent(self.instance, offer);
+            narrowed.offers.push(Offer { has_silent, ..only(member, offer) });
         }
         Some(narrowed)
     }
@@ -49,6 +53,13 @@ impl MemberFilter {
             };
             Some((offer.cluster.id, offer.listing.members.iter().find(is_meant)?.clone()))
         })
+    }
+}
+
+fn may_be_silent(instance: Option<WorkloadId>, offer: &Offer) -> bool {
+    match offer.listing.silent_endpoints.as_slice() {
+        [] => offer.has_silent,
+        silent => instance.is_none_or(|instance| silent.contains(&instance)),
     }
 }
 
@@ -65,7 +76,6 @@ fn only(member: &MemberView, offer: &Offer) -> Offer {
         // with a count, the linked cluster's gateway could be asked to pick any endpoint
         healthy: 0,
         total: 1,
-        has_silent: endpoint.is_none() && (offer.has_silent || offer.listing.has_silent_member),
         endpoints: endpoint.into_iter().collect(),
         evacuated: EvacuatedShares::default(),
         listing: OfferDnsListing {
@@ -81,6 +91,14 @@ fn only(member: &MemberView, offer: &Offer) -> Offer {
 mod tests {
     use super::*;
     use crate::names::tests::view;
+
+    #[test]
+    fn a_stopped_member_is_not_silent_because_another_is() {
+        let mut offer = view("db.shop", &["80"]).offers.remove(0);
+        offer.listing.silent_endpoints = vec![WorkloadId(1)];
+        let silent = [Some(1), Some(2), None].map(|id| may_be_silent(id.map(WorkloadId), &offer));
+        assert_eq!(silent, [true, false, true]);
+    }
 
     #[test]
     fn only_a_gateway_with_the_inventory_can_remove_a_pod() {

@@ -10,7 +10,7 @@ mod tests;
 
 pub(super) use observer::check_continuously;
 
-use causeway_model::{Health, ServiceName, WorkloadId};
+use causeway_model::{Health, MAX_MEMBERS, ServiceName, WorkloadId};
 use causeway_presence::WorkloadRow;
 use causeway_wire::view::MAX_SILENT_WAIT;
 use silent_services::SilentServices;
@@ -119,7 +119,7 @@ impl DeathTracker {
             tracked.since = now;
             tracked.is_deregistered = false;
             tracked.is_dead = false;
-            self.silent.remove(&tracked.services);
+            self.silent.remove(row.workload, &tracked.services);
         }
         let healthy = row.services.iter().filter(|served| served.health == Health::Healthy);
         tracked.services = healthy.map(|served| served.name.clone()).collect();
@@ -136,7 +136,7 @@ impl DeathTracker {
     pub(super) fn handle_absent(&mut self, now: Instant, workload: WorkloadId) {
         let Some(tracked) = self.workloads.get_mut(&workload) else { return };
         if std::mem::take(&mut tracked.is_present) {
-            self.silent.add(&tracked.services);
+            self.silent.add(workload, &tracked.services);
         }
         tracked.since = now;
         self.check_at(now, workload);
@@ -144,7 +144,12 @@ impl DeathTracker {
 
     /// Whether an endpoint of `service` has fallen silent, and is worth waiting for.
     pub(super) fn has_silent(&self, service: &ServiceName) -> bool {
-        self.silent.contains(service)
+        self.silent.of(service).is_some()
+    }
+
+    /// Up to [`MAX_MEMBERS`] such endpoints.
+    pub(super) fn silent_endpoints(&self, service: &ServiceName) -> Vec<WorkloadId> {
+        self.silent.of(service).into_iter().flatten().take(MAX_MEMBERS).copied().collect()
     }
 
     /// Stops waiting for `workload` if it is dead or has been silent for long. Then returns its
@@ -154,7 +159,7 @@ impl DeathTracker {
         if tracked.is_present || !tracked.is_dead && now < tracked.since + MAX_SILENT_WAIT {
             return Vec::new();
         }
-        self.silent.remove(&tracked.services);
+        self.silent.remove(workload, &tracked.services);
         std::mem::take(&mut tracked.services).into()
     }
 

@@ -242,8 +242,9 @@ impl ServiceViews {
 
     fn own_listing(&self, sources: &ListingSources<'_>) -> OfferDnsListing {
         let mut listing = sources.listing();
-        listing.has_silent_member =
-            !listing.members.is_empty() && self.workloads.deaths.lock().has_silent(sources.name);
+        if !listing.members.is_empty() {
+            listing.silent_endpoints = self.workloads.deaths.lock().silent_endpoints(sources.name);
+        }
         listing
     }
 

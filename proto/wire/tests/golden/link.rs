@@ -67,7 +67,7 @@ pub(crate) fn messages() -> Examples<LinkMessage> {
                 listing: OfferDnsListing {
                     is_pending: false,
                     has_inventory: true,
-                    has_silent_member: true,
+                    silent_endpoints: vec![causeway_model::WorkloadId(9)],
                     is_unreachable: false,
                     addressing: causeway_model::ServiceAddressing::Headless,
                     named_ports: vec![("pg".parse().unwrap(), causeway_model::PortKey::tcp(5432))],

@@ -1,26 +1,28 @@
-//! Counts the endpoints of each service that were healthy when they fell silent.
+//! Lists the endpoints of each service that were healthy when they fell silent.
 
-use causeway_model::ServiceName;
-use std::collections::HashMap;
+use causeway_model::{ServiceName, WorkloadId};
+use std::collections::{BTreeSet, HashMap};
 
 #[derive(Debug, Default)]
-pub(super) struct SilentServices(HashMap<ServiceName, usize>);
+pub(super) struct SilentServices(HashMap<ServiceName, BTreeSet<WorkloadId>>);
 
 impl SilentServices {
-    pub(super) fn contains(&self, service: &ServiceName) -> bool {
-        self.0.contains_key(service)
+    pub(super) fn of(&self, service: &ServiceName) -> Option<&BTreeSet<WorkloadId>> {
+        self.0.get(service)
     }
 
-    pub(super) fn add(&mut self, services: &[ServiceName]) {
+    pub(super) fn add(&mut self, workload: WorkloadId, services: &[ServiceName]) {
         for service in services {
-            *self.0.entry(service.clone()).or_default() += 1;
+            self.0.entry(service.clone()).or_default().insert(workload);
         }
     }
 
-    pub(super) fn remove(&mut self, services: &[ServiceName]) {
+    pub(super) fn remove(&mut self, workload: WorkloadId, services: &[ServiceName]) {
         for service in services {
-            if let Some((service, count @ 2..)) = self.0.remove_entry(service) {
-                self.0.insert(service, count - 1);
+            let Some(silent) = self.0.get_mut(service) else { continue };
+            silent.remove(&workload);
+            if silent.is_empty() {
+                self.0.remove(service);
             }
         }
     }
