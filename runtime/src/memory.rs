@@ -23,7 +23,7 @@ pub use pressure::{
 };
 pub use read_pacer::{ReadPacer, unread_bytes, was_pacing_within};
 pub use reserve::{AdmissionClass, MemoryReserveSlot};
-pub use socket_buffers::local_socket_buffer;
+pub use socket_buffers::{count_remote_socket, local_socket_buffer, remote_socket_buffer};
 pub use waiting_budget::{MemoryLimitError, WaitingConnectionPermit};
 
 use crate::clock::next_tick;

@@ -316,7 +316,8 @@ pub(crate) async fn accept_loop(
         let adopt = |IncomingConnection { tcp, from, slot }| Ok((worker.adopt(tcp)?, from, slot));
         match accepted.and_then(adopt) {
             Ok((tcp, from, slot)) => {
-                if on_accept(tcp, from, ConnectionSpawner { worker, slot }).is_break() {
+                let spawner = ConnectionSpawner { worker, is_local: queue.is_local, slot };
+                if on_accept(tcp, from, spawner).is_break() {
                     break;
                 }
             }

@@ -40,6 +40,15 @@ pub(crate) fn size_local_buffers(socket: &Socket) {
     }
 }
 
+/// Keeps the receive buffer of an accepted connection from growing, if memory is short.
+pub(crate) fn size_remote_buffer(socket: &Socket) {
+    if let Some(bytes) = causeway_runtime::memory::remote_socket_buffer()
+        && let Err(error) = socket.set_recv_buffer_size(bytes / 2)
+    {
+        tracing::debug!(%error, "keeping the default socket buffers");
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

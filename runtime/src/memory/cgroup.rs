@@ -32,21 +32,32 @@ pub fn counts_socket_buffers() -> bool {
     *COUNTS
 }
 
-/// The private memory of all processes that share the limit, and their objects in the kernel. Each
-/// socket takes about 4 KiB there, and [perhaps its buffers](counts_socket_buffers).
-pub(super) fn private_bytes() -> Option<u64> {
-    private_bytes_in(LIMIT.as_ref()?.1.parent()?)
+/// What all processes that share the limit use of it.
+#[derive(Debug, Default, PartialEq)]
+pub(super) struct CgroupUsage {
+    /// Their private memory, and their objects in the kernel. Each socket takes about 4 KiB there.
+    pub(super) private_bytes: u64,
+    /// The buffers of their sockets, [if they count](counts_socket_buffers).
+    pub(super) socket_bytes: u64,
 }
 
-fn private_bytes_in(group: &Path) -> Option<u64> {
+pub(super) fn usage() -> Option<CgroupUsage> {
+    usage_in(LIMIT.as_ref()?.1.parent()?)
+}
+
+fn usage_in(group: &Path) -> Option<CgroupUsage> {
     let statistics = read_to_string(group.join("memory.stat")).ok()?;
-    // only version 1 has these files
-    let kernel = ["memory.kmem.usage_in_bytes", "memory.kmem.tcp.usage_in_bytes"]
-        .map(|name| read_to_string(group.join(name)).unwrap_or_default());
-    let fields = statistics.lines().filter_map(|line| line.split_once(' '));
-    let counted = fields.filter(|(name, _)| ["anon", "slab", "sock", "total_rss"].contains(name));
-    let values = counted.map(|(_, value)| value).chain(kernel.iter().flat_map(|text| text.lines()));
-    values.map(|value| value.parse::<u64>().ok()).sum()
+    let sum = |names: &[&str], version_1_file: &str| {
+        let file = read_to_string(group.join(version_1_file)).unwrap_or_default();
+        let fields = statistics.lines().filter_map(|line| line.split_once(' '));
+        let counted = fields.filter(|(name, _)| names.contains(name));
+        let values = counted.map(|(_, value)| value).chain(file.lines());
+        values.map(|value| value.parse::<u64>().ok()).sum::<Option<u64>>()
+    };
+    Some(CgroupUsage {
+        private_bytes: sum(&["anon", "slab", "total_rss"], "memory.kmem.usage_in_bytes")?,
+        socket_bytes: sum(&["sock"], "memory.kmem.tcp.usage_in_bytes")?,
+    })
 }
 
 /// A container may see its own group at the `mount` point, so missing directories are skipped.
@@ -111,9 +122,16 @@ mod tests {
         let group = tempfile::tempdir().unwrap();
         let write = |name, text| std::fs::write(group.path().join(name), text).unwrap();
         write("memory.stat", "anon 100\nfile 4000\nslab 15\nsock 5\n");
-        assert_eq!(private_bytes_in(group.path()), Some(120));
+        assert_eq!(
+            usage_in(group.path()),
+            Some(CgroupUsage { private_bytes: 115, socket_bytes: 5 })
+        );
         write("memory.stat", "rss 100\ntotal_rss 100\n");
         write("memory.kmem.usage_in_bytes", "30\n");
-        assert_eq!(private_bytes_in(group.path()), Some(130));
+        write("memory.kmem.tcp.usage_in_bytes", "7\n");
+        assert_eq!(
+            usage_in(group.path()),
+            Some(CgroupUsage { private_bytes: 130, socket_bytes: 7 })
+        );
     }
 }

@@ -64,9 +64,11 @@ pub fn is_exhausted() -> bool {
     usage().measured >= EXHAUSTED_PERCENT
 }
 
-/// By how many percent of the limit the memory is [exhausted](is_exhausted), if it is.
+/// By how many percent of the limit the memory is [exhausted](is_exhausted), if it is. That leaves
+/// out socket buffers, because slower reads would only keep them full.
 pub(super) fn excess_percent() -> Option<u64> {
-    usage().measured.checked_sub(EXHAUSTED_PERCENT)
+    let usage = usage();
+    Some(usage.measured.checked_sub(EXHAUSTED_PERCENT)?.saturating_sub(usage.sockets))
 }
 
 /// Records `bytes` that the last reading lacks.
@@ -93,6 +95,8 @@ pub fn warn_waiting() {
 #[derive(Clone, Copy, Default)]
 struct MemoryUsage {
     measured: u64,
+    /// The part of it that is socket buffers.
+    sockets: u64,
     /// Including what new calls may still allocate.
     expected: u64,
     /// The estimate for all calls that were open then, in bytes.
@@ -110,12 +114,20 @@ fn usage() -> MemoryUsage {
         return MemoryUsage { expected: usage.expected + share(added), ..usage };
     }
     let mut measured = share(private_bytes().unwrap_or(0) as u64);
-    if measured > RESPONSIBLE_PERCENT {
-        // after a handover, the old process shares the limit
-        measured = measured.max(cgroup::private_bytes().map_or(0, share));
+    let mut sockets = 0;
+    // a small process can fill the limit with its sockets
+    if measured > RESPONSIBLE_PERCENT || cgroup::counts_socket_buffers() {
+        let group = cgroup::usage().unwrap_or_default();
+        sockets = share(group.socket_bytes);
+        measured += sockets;
+        if measured > RESPONSIBLE_PERCENT {
+            // after a handover, the old process shares the limit
+            measured = measured.max(share(group.private_bytes + group.socket_bytes));
+        }
     }
     let usage = MemoryUsage {
         measured,
+        sockets,
         call_bytes: call_growth::open_bytes(),
         expected: measured + share(call_growth::expected_bytes()),
     };

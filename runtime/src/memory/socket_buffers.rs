@@ -1,12 +1,13 @@
-//! Sizes the buffers of the application's sockets, if they count toward the memory limit.
+//! Sizes the buffers of TCP sockets, if they count toward the memory limit.
 
+use super::call_growth::{self, CallMemoryGuard, count_call};
+use super::cgroup;
 use super::pressure::is_short;
-use super::{call_growth, cgroup};
 
 const MIN_BYTES: u64 = 16 << 10;
-/// What Linux starts with.
-const USUAL_BYTES: u64 = 128 << 10;
-/// A buffer may be larger than that if it takes at most the limit divided by this.
+/// The window that Linux has offered before a connection is accepted.
+const FIRST_WINDOW_BYTES: usize = 64 << 10;
+/// A buffer takes at most the limit divided by this. A whole burst of connections gets that size.
 const BUFFER_DIVISOR: u64 = 2048;
 /// If all open calls had the size of a new buffer, they would take the limit divided by this.
 const TOTAL_DIVISOR: u64 = 8;
@@ -17,6 +18,16 @@ const TOTAL_DIVISOR: u64 = 8;
 pub fn local_socket_buffer() -> Option<usize> {
     let limit = cgroup::limit().filter(|_| cgroup::counts_socket_buffers())?;
     let share = limit / TOTAL_DIVISOR / call_growth::open_calls().max(1);
-    let largest = if is_short() { MIN_BYTES } else { USUAL_BYTES.max(limit / BUFFER_DIVISOR) };
+    let largest = if is_short() { MIN_BYTES } else { MIN_BYTES.max(limit / BUFFER_DIVISOR) };
     usize::try_from(share.clamp(MIN_BYTES, largest)).ok()
+}
+
+/// The same for a connection that was accepted from another host, whose path may be long.
+pub fn remote_socket_buffer() -> Option<usize> {
+    (cgroup::counts_socket_buffers() && is_short()).then_some(FIRST_WINDOW_BYTES)
+}
+
+/// Counts the receive buffer of such a connection toward the expected memory, as two more calls.
+pub fn count_remote_socket() -> Option<[CallMemoryGuard; 2]> {
+    if cgroup::counts_socket_buffers() { Some([count_call()?, count_call()?]) } else { None }
 }

@@ -5,13 +5,13 @@
 
 use super::admission::OutboundAdmission;
 use super::error::OutboundError;
-use crate::tcp_options::size_local_buffers;
+use crate::tcp_options::{size_local_buffers, size_remote_buffer};
 use causeway_capture::original_destination;
 use causeway_runtime::WorkerPlacement;
 use causeway_runtime::memory::{self, AdmissionClass, MemoryReserveSlot, WaitingConnectionPermit};
-use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 use rustix::net::{RecvFlags, recv};
 use socket2::SockRef;
 use std::io;
@@ -49,11 +49,14 @@ pub(super) struct IncomingConnection {
 /// Starts the task of a new connection.
 pub(crate) struct ConnectionSpawner {
     pub(super) worker: WorkerPlacement,
+    pub(super) is_local: bool,
     pub(super) slot: Option<MemoryReserveSlot>,
 }
 
 impl ConnectionSpawner {
     pub(crate) fn spawn(self, task: impl Future<Output = ()> + Send + 'static) {
+        let buffer = if self.is_local { None } else { memory::count_remote_socket() };
+        let task = task.map(move |()| drop(buffer));
         match self.slot {
             Some(slot) => self.worker.spawn(slot.scope(task)),
             None => self.worker.spawn(task),
@@ -65,7 +68,7 @@ impl ConnectionSpawner {
 pub(super) struct AcceptQueue<'a> {
     listener: &'a TcpListener,
     /// Whether all clients are on this host.
-    is_local: bool,
+    pub(super) is_local: bool,
     admission: &'a OutboundAdmission,
     /// Each yields `None` if it was refused.
     waiting: FuturesUnordered<BoxFuture<'a, Option<IncomingConnection>>>,
@@ -109,6 +112,11 @@ impl<'a> AcceptQueue<'a> {
                 },
                 accepted = accept => accepted,
             };
+            if !self.is_local
+                && let Ok((tcp, _)) = &accepted
+            {
+                size_remote_buffer(&SockRef::from(tcp));
+            }
             match accepted {
                 Ok((tcp, from)) if memory::must_queue() => self.push(tcp, from, permit),
                 Ok((tcp, from)) => return Some(Ok(IncomingConnection { tcp, from, slot: None })),
