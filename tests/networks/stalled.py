@@ -4,6 +4,7 @@ import socket
 import statistics
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -20,6 +21,8 @@ MEMORY_LIMIT = 48 << 20
 UPLOAD_HEAD = b"POST / HTTP/1.1\r\nHost: app\r\n"
 ENDLESS_BODY = b"Content-Length: 1000000000\r\n\r\n"
 CHUNK = bytes(64 << 10)
+FINITE_UPLOAD = b"PUT / HTTP/1.1\r\nHost: app\r\nContent-Length: 262145\r\n\r\n" + CHUNK * 4 + b"\xff"
+RESPONSE = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 # how many transfers wait, and for how long none of them starts once the memory is full
 EXCESS_TRANSFERS = 200
 STANDSTILL_SECONDS = 5
@@ -43,11 +46,17 @@ def send_endlessly(connection: socket.socket, head: bytes) -> None:
 
 
 def answer(connection: socket.socket) -> None:
-    """Never reads an upload."""
+    """Never reads the body of a POST."""
     if connection.recv(3, socket.MSG_PEEK) == b"PRI":
         slow_http2.answer(connection, ARRIVED)
     while (head := connection.recv(4096)).startswith(b"GET / "):
-        connection.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok")
+        connection.sendall(RESPONSE)
+    if head.startswith(b"PUT"):
+        with connection:
+            while (part := connection.recv(len(CHUNK))) and part[-1] != FINITE_UPLOAD[-1]:
+                pass
+            connection.sendall(RESPONSE.replace(b"OK", b"OK\r\nConnection: close"))
+        return
     if head:
         ARRIVED[connection, 0] = len(head)
     if head.startswith(b"GET"):
@@ -143,6 +152,20 @@ def flood(role: str) -> None:
         )
 
 
+def burst() -> None:
+    """Uploads of three times the limit arrive at once. All must finish."""
+    with limited_path("client") as (host, _):
+        connections = [connect(host, 60) for _ in range(600)]
+
+        def upload(connection: socket.socket) -> bytes:
+            with connection:
+                connection.sendall(FINITE_UPLOAD)
+                return connection.recv(12)
+
+        with ThreadPoolExecutor(len(connections)) as pool:
+            expect((got := set(pool.map(upload, connections))) == {b"HTTP/1.1 200"}, str(got))
+
+
 # what opens a connection, and its number of transfers
 TRANSFERS: dict[str, tuple[Callable[[str], None], int]] = {
     "uploads": (start_upload, 1),
@@ -155,3 +178,4 @@ SCENARIOS: dict[str, Callable[[], None]] = {
     for role in ("client", "ingress", "server")
 }
 SCENARIOS |= {f"flood-{role}": partial(flood, role) for role in ("client", "ingress")}
+SCENARIOS["burst"] = burst
