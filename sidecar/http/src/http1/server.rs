@@ -141,8 +141,12 @@ async fn read_head(
             () = stop.wait() => {}
             () = sleep_until_deadline(deadline) => return Err(Http1ParseError::Timeout),
         }
-        if stop.done && reader.buffer.is_empty() {
+        // near the memory limit, a request may still wait for its turn to be read
+        if stop.done && reader.buffer.is_empty() && memory::unread_bytes(&reader.socket.tcp) == 0 {
             return Ok(None);
+        }
+        if stop.done {
+            deadline.get_or_insert_with(|| Instant::now() + HEADER_TIMEOUT);
         }
     }
 }

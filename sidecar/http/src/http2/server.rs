@@ -15,7 +15,8 @@ use crate::interim::{InterimReceiver, InterimSender, interim_channel};
 use crate::refusal::WithholdResponse;
 use bytes::Bytes;
 use causeway_runtime::memory::{
-    CallMemoryGuard, MemoryReserveSlot, admit_handshake, count_call, must_delay_handshake,
+    CallMemoryGuard, MemoryReserveSlot, admit_handshake, count_call, is_critical,
+    must_delay_handshake,
 };
 use h2::server::{Builder, SendResponse};
 use http::{Request, Response};
@@ -52,12 +53,14 @@ where
 {
     let mut stop = pin!(stop);
     let mut ends = false;
+    // its first requests may wait for memory, and must not be lost in a drain
+    let may_close = !is_critical() || unread_bytes(&io) == 0;
     let mut io = PacedReads::new(io, unread_bytes);
     // h2 reads a client's initial windows at once, whatever the settings say
     let _slot = if must_delay_handshake() {
         tokio::select! {
             slot = Box::pin(admit_handshake(io.reserve_slot())) => slot,
-            () = &mut stop => return Ok(()),
+            () = &mut stop, if may_close => return Ok(()),
         }
     } else {
         None
@@ -72,7 +75,7 @@ where
     let handshake = tokio::select! {
         biased;
         handshake = timeout(HEADER_TIMEOUT, builder.handshake(io)) => handshake,
-        () = &mut stop => return Ok(()),
+        () = &mut stop, if may_close => return Ok(()),
     };
     let Ok(connection) = handshake else {
         tracing::debug!("closing: the HTTP/2 handshake timed out");

@@ -96,3 +96,19 @@ async fn a_body_that_follows_an_early_response_is_discarded() {
     };
     assert!(tokio::join!(server, client).0.is_none());
 }
+
+#[tokio::test]
+async fn a_request_that_has_arrived_is_read_after_the_stop() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let mut client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+    std::io::Write::write_all(&mut client, b"GET /late HTTP/1.1\r\nHost: app\r\n\r\n").unwrap();
+    let (accepted, _) = listener.accept().unwrap();
+    accepted.peek(&mut [0]).unwrap();
+    accepted.set_nonblocking(true).unwrap();
+    // the first read of a new socket is pending, like one that is paced
+    let tcp = TcpStream::from_std(accepted).unwrap();
+    let mut reader = Http1Reader::new(std::sync::Arc::new(tcp));
+    let mut stop = StopSignal { done: false, future: pin!(async {}) };
+    let head = read_head(&mut reader, &mut stop).await.unwrap().unwrap();
+    assert_eq!(head.message.uri(), "/late");
+}
