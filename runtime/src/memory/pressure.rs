@@ -64,11 +64,12 @@ pub fn is_exhausted() -> bool {
     usage().measured >= EXHAUSTED_PERCENT
 }
 
-/// By how many percent of the limit the memory is [exhausted](is_exhausted), if it is. That leaves
-/// out socket buffers, because slower reads would only keep them full.
+/// By how many percent of the limit the memory is [exhausted](is_exhausted), if it is. Only the
+/// growth of private memory counts, because slower reads would keep socket buffers full.
 pub(super) fn excess_percent() -> Option<u64> {
     let usage = usage();
-    Some(usage.measured.checked_sub(EXHAUSTED_PERCENT)?.saturating_sub(usage.sockets))
+    let growth = usage.private.saturating_sub(usage.lowest_private?);
+    Some(usage.measured.saturating_sub(EXHAUSTED_PERCENT).min(growth))
 }
 
 /// Records `bytes` that the last reading lacks.
@@ -95,8 +96,10 @@ pub fn warn_waiting() {
 #[derive(Clone, Copy, Default)]
 struct MemoryUsage {
     measured: u64,
-    /// The part of it that is socket buffers.
-    sockets: u64,
+    /// The part of it that is not socket buffers.
+    private: u64,
+    /// The lowest value of that since the memory is exhausted, if it is.
+    lowest_private: Option<u64>,
     /// Including what new calls may still allocate.
     expected: u64,
     /// The estimate for all calls that were open then, in bytes.
@@ -125,9 +128,13 @@ fn usage() -> MemoryUsage {
             measured = measured.max(share(group.private_bytes + group.socket_bytes));
         }
     }
+    let private = measured - sockets;
+    let earlier = LAST_READING.get().and_then(|(_, usage)| usage.lowest_private);
+    let lowest = private.min(earlier.unwrap_or(EXHAUSTED_PERCENT));
     let usage = MemoryUsage {
         measured,
-        sockets,
+        private,
+        lowest_private: (measured >= EXHAUSTED_PERCENT).then_some(lowest),
         call_bytes: call_growth::open_bytes(),
         expected: measured + share(call_growth::expected_bytes()),
     };
