@@ -21,7 +21,8 @@ MEMORY_LIMIT = 48 << 20
 UPLOAD_HEAD = b"POST / HTTP/1.1\r\nHost: app\r\n"
 ENDLESS_BODY = b"Content-Length: 1000000000\r\n\r\n"
 CHUNK = bytes(64 << 10)
-FINITE_UPLOAD = b"PUT / HTTP/1.1\r\nHost: app\r\nContent-Length: 262145\r\n\r\n" + CHUNK * 4 + b"\xff"
+FINITE_HEAD = b"PUT / HTTP/1.1\r\nHost: app\r\nContent-Length: 262145\r\n\r\n"
+FINITE_UPLOAD = FINITE_HEAD + CHUNK * 4 + b"\xff"
 RESPONSE = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 # how many transfers wait, and for how long none of them starts once the memory is full
 EXCESS_TRANSFERS = 200
