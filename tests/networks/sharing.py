@@ -39,7 +39,7 @@ def linked(mbit: int, rtt_ms: int) -> tuple[Cluster, Cluster, Line]:
 @contextmanager
 def limited_sidecar(
     cluster: Cluster, start: Callable[[], None], limit: int = MEMORY_LIMIT
-) -> Iterator[None]:
+) -> Iterator[Path]:
     """Starts the sidecar in a control group of version 1 or 2 with a memory limit."""
     root = Path("/sys/fs/cgroup")
     is_v1 = (root / "memory").is_dir()
@@ -52,12 +52,26 @@ def limited_sidecar(
             (group / "memory.kmem.tcp.limit_in_bytes").write_text(str(limit))
         cluster.launcher = ["sh", "-c", f'echo $$ >{group}/cgroup.procs && exec "$@"', "sh"]
         start()
-        yield
+        yield group
     finally:
         if process := cluster.processes.get(APPLICATION):
             process.kill()
             process.wait()
         group.rmdir()
+
+
+def expect_sockets_within_limit(group: Path) -> None:
+    """Unlike version 2, version 1 does not enforce one limit for memory and socket buffers."""
+    if not (group / "memory.limit_in_bytes").exists():
+        return
+    words = (group / "memory.stat").read_text().split()
+    limit, *kernel = (
+        int((group / f"memory.{name}_in_bytes").read_text())
+        for name in ("limit", "kmem.usage", "kmem.tcp.usage")
+    )
+    used = int(words[words.index("rss") + 1]) + sum(kernel)
+    print(f"{used / limit:.0%} of the limit is in use")
+    expect(used <= limit, "version 2 could have killed the sidecar")
 
 
 def private_mib(cluster: Cluster) -> int:
@@ -135,22 +149,41 @@ def excess_uploads() -> None:
         print(f"{len(received)} of 2400 uploads run in {private_mib(b)} MiB, and the rest wait")
 
 
+def open_idle(host: str, count: int, seconds: int) -> list[socket.socket]:
+    """Makes one call on each new connection, until one takes longer than `seconds`."""
+    connections = []
+    for _ in range(count):
+        connection = connect(host, seconds)
+        connection.sendall(b"1\n")
+        try:
+            connection.makefile("rb").read(len(BLOCK))
+        except TimeoutError:
+            break
+        connection.settimeout(60)
+        connections.append(connection)
+    return connections
+
+
 def sudden_load() -> None:
     """Idle connections all become busy while the server's sidecar is paused."""
     a, b, _line = linked(1000, 4)
     b.start_sidecar("a")
-    with limited_sidecar(a, partial(a.start_sidecar, "b"), 40 << 20):
+    with limited_sidecar(a, partial(a.start_sidecar, "b"), 40 << 20) as group:
         wait_for("the first call", partial(call, a.client))
-        connections = [connect(a.client, 60) for _ in range(SLOW_READERS)]
-        for connection in connections:
-            connection.sendall(b"1\n")
-            connection.makefile("rb").read(len(BLOCK))
+        if os.environ.get("SOCKET_BUFFERS") or (group / "memory.max").exists():
+            connections = open_idle(a.client, 1300, 1)
+            expect(len(connections) >= 640, "a connection takes more than 64 KiB")
+        else:
+            connections = open_idle(a.client, SLOW_READERS, 60)
+            expect(len(connections) == SLOW_READERS, "a connection still waits")
+        print(f"{len(connections)} connections are open")
         b.processes[APPLICATION].send_signal(signal.SIGSTOP)
         failures = select.poll()
         for connection in connections:
             connection.sendall(b" " * 60_000 + b"1\n")
             failures.register(connection, select.POLLERR)
         failed = failures.poll(5000)
+        expect_sockets_within_limit(group)
         b.processes[APPLICATION].send_signal(signal.SIGCONT)
         expect(not failed, "connections were reset")
         for connection in connections:

@@ -17,6 +17,8 @@ const RESPONSIBLE_PERCENT: u64 = 15;
 pub(super) const READING_LIFETIME: Duration = Duration::from_millis(5);
 /// A reading also expires once the limit divided by this has been allocated.
 const READING_DIVISOR: u64 = 64;
+/// The smallest receive buffer that a socket gets.
+pub(super) const MIN_SOCKET_BUFFER: u64 = 16 << 10;
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 thread_local! {
@@ -121,11 +123,12 @@ fn usage() -> MemoryUsage {
     // a small process can fill the limit with its sockets
     if measured > RESPONSIBLE_PERCENT || cgroup::counts_socket_buffers() {
         let group = cgroup::usage().unwrap_or_default();
-        sockets = share(group.socket_bytes);
+        let socket_bytes = group.socket_bytes.max(offered_socket_bytes());
+        sockets = share(socket_bytes);
         measured += sockets;
         if measured > RESPONSIBLE_PERCENT {
             // after a handover, the old process shares the limit
-            measured = measured.max(share(group.private_bytes + group.socket_bytes));
+            measured = measured.max(share(group.private_bytes + socket_bytes));
         }
     }
     let private = measured - sockets;
@@ -141,4 +144,13 @@ fn usage() -> MemoryUsage {
     BYTES_SINCE_READING.set(0);
     LAST_READING.set(Some((Instant::now(), usage)));
     usage
+}
+
+/// What peers can put into the buffers of open sockets at any time, if that counts.
+fn offered_socket_bytes() -> u64 {
+    if !cgroup::counts_socket_buffers() {
+        return 0;
+    }
+    // the size is the number of descriptors, or 0 before Linux 6.2
+    std::fs::metadata("/proc/self/fd").map_or(0, |open| open.len()) * MIN_SOCKET_BUFFER
 }

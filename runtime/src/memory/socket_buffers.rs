@@ -2,9 +2,8 @@
 
 use super::call_growth::{self, CallMemoryGuard, count_call};
 use super::cgroup;
-use super::pressure::is_short;
+use super::pressure::{MIN_SOCKET_BUFFER, is_short};
 
-const MIN_BYTES: u64 = 16 << 10;
 /// The window that Linux has offered before a connection is accepted.
 const FIRST_WINDOW_BYTES: usize = 64 << 10;
 /// A buffer takes at most the limit divided by this. A whole burst of connections gets that size.
@@ -18,8 +17,9 @@ const TOTAL_DIVISOR: u64 = 8;
 pub fn local_socket_buffer() -> Option<usize> {
     let limit = cgroup::limit().filter(|_| cgroup::counts_socket_buffers())?;
     let share = limit / TOTAL_DIVISOR / call_growth::open_calls().max(1);
-    let largest = if is_short() { MIN_BYTES } else { MIN_BYTES.max(limit / BUFFER_DIVISOR) };
-    usize::try_from(share.clamp(MIN_BYTES, largest)).ok()
+    let largest =
+        if is_short() { MIN_SOCKET_BUFFER } else { MIN_SOCKET_BUFFER.max(limit / BUFFER_DIVISOR) };
+    usize::try_from(share.clamp(MIN_SOCKET_BUFFER, largest)).ok()
 }
 
 /// The same for a connection that was accepted from another host, whose path may be long.
