@@ -45,11 +45,14 @@ class KafkaClient:
         return len(errors) == 1 and errors[0] is None
 
     def read(self) -> Iterator[str]:
-        settings = {"group.id": "test", "enable.auto.commit": False, "enable.partition.eof": True}
+        settings = {"group.id": "test", "enable.auto.commit": False}
         consumer = self.library.Consumer({**self.servers, **settings})
-        consumer.assign([self.library.TopicPartition("keys", 0, 0)])
-        while not (message := consumer.poll()).error():
-            yield message.value().decode()
+        partition = self.library.TopicPartition("keys", 0, 0)
+        # the writers continue, so the partition has no end
+        _, count = consumer.get_watermark_offsets(partition)
+        consumer.assign([partition])
+        for _ in range(count):
+            yield consumer.poll().value().decode()
 
 
 class MongoClient:
