@@ -197,7 +197,7 @@ impl PeerImports {
             .chain(withdraw)
             .chain(self.eject_at());
         // a peer that has recovered can fall silent again while it still counts as stale
-        let unreachable_at = self.activity.next_change(false).filter(|_| !self.unreachable);
+        let unreachable_at = if self.unreachable { None } else { self.activity.next_change(false) };
         let passing = passing.chain(active_until).chain(unreachable_at);
         let nodes =
             self.nodes.iter().filter_map(|(id, n)| n.poll_timeout(self.active_nodes.contains(id)));

@@ -15,7 +15,10 @@ const TOTAL_DIVISOR: u64 = 8;
 ///
 /// It cannot shrink later without losing segments, so it depends on the number of open calls.
 pub fn local_socket_buffer() -> Option<usize> {
-    let limit = cgroup::limit().filter(|_| cgroup::counts_socket_buffers())?;
+    if !cgroup::counts_socket_buffers() {
+        return None;
+    }
+    let limit = cgroup::limit()?;
     let share = limit / TOTAL_DIVISOR / call_growth::open_calls().max(1);
     let largest =
         if is_short() { MIN_SOCKET_BUFFER } else { MIN_SOCKET_BUFFER.max(limit / BUFFER_DIVISOR) };

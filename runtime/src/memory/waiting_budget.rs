@@ -32,7 +32,7 @@ pub struct MemoryLimitError;
 
 /// Counts a waiting connection until it is dropped.
 #[derive(Debug)]
-pub struct WaitingConnectionPermit(WaitingCharge);
+pub struct WaitingConnectionPermit(WaitingMemoryCharge);
 
 impl WaitingConnectionPermit {
     /// Takes `bytes` of the budget for a connection of `class`.
@@ -66,7 +66,7 @@ fn budget() -> MutexGuard<'static, WaitingConnectionBudget> {
 }
 
 #[derive(Debug)]
-struct WaitingCharge {
+struct WaitingMemoryCharge {
     class: AdmissionClass,
     bytes: u64,
     uses_small_class_room: bool,
@@ -94,7 +94,7 @@ impl WaitingConnectionBudget {
         class: AdmissionClass,
         bytes: u64,
         is_memory_full: bool,
-    ) -> Option<WaitingCharge> {
+    ) -> Option<WaitingMemoryCharge> {
         let fits = |used: u64, percent: u64| used + bytes <= self.limit / 100 * percent;
         let percent = if is_memory_full { GUARANTEED_PERCENT } else { MAX_PERCENT };
         let uses_small_class_room = !fits(self.total, percent);
@@ -108,10 +108,10 @@ impl WaitingConnectionBudget {
         }
         self.total += bytes;
         *self.by_class.entry(class).or_default() += bytes;
-        Some(WaitingCharge { class, bytes, uses_small_class_room })
+        Some(WaitingMemoryCharge { class, bytes, uses_small_class_room })
     }
 
-    fn release(&mut self, charge: &WaitingCharge) {
+    fn release(&mut self, charge: &WaitingMemoryCharge) {
         self.total -= charge.bytes;
         if charge.uses_small_class_room {
             self.small_class_total -= charge.bytes;
@@ -135,7 +135,11 @@ impl WaitingConnectionBudget {
 mod tests {
     use super::*;
 
-    fn fill(budget: &mut WaitingConnectionBudget, key: &str, is_full: bool) -> Vec<WaitingCharge> {
+    fn fill(
+        budget: &mut WaitingConnectionBudget,
+        key: &str,
+        is_full: bool,
+    ) -> Vec<WaitingMemoryCharge> {
         let class = AdmissionClass::for_connection(key);
         std::iter::from_fn(|| budget.charge(class, 10, is_full)).collect()
     }

@@ -23,7 +23,7 @@ pub(super) struct ClosedSocketUpdater(Arc<Mutex<ClosedSocketState>>);
 
 struct ClosedSocketState {
     /// Set once this process owns the sockets. Two writers would lose each other's entries.
-    kernel: Option<KernelSets>,
+    kernel: Option<ConnectFilterSets>,
     ownership: SocketOwnership,
     state_dir: PathBuf,
     range: VipRange,
@@ -34,7 +34,7 @@ struct ClosedSocketState {
     next_id: u64,
 }
 
-struct KernelSets {
+struct ConnectFilterSets {
     closed: ClosedSockets,
     silent: ClosedSet<SilentAddress>,
 }
@@ -180,9 +180,9 @@ impl ClosedSocketState {
     }
 }
 
-fn open_all(state_dir: &Path) -> Option<KernelSets> {
+fn open_all(state_dir: &Path) -> Option<ConnectFilterSets> {
     ClosedSockets::open(state_dir)
-        .and_then(|closed| Ok(KernelSets { closed, silent: ClosedSet::open(state_dir)? }))
+        .and_then(|closed| Ok(ConnectFilterSets { closed, silent: ClosedSet::open(state_dir)? }))
         .inspect_err(|error| tracing::debug!(%error, "closed ports will look open"))
         .ok()
 }
