@@ -7,7 +7,8 @@ use causeway_transport::{
     BootstrapEndpoint, TransportSettings, close_reason_text, is_refused_handshake,
 };
 use causeway_wire::alpn;
-use std::time::Duration;
+use rustix::process::Signal;
+use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
 /// Each address has its own rate limit.
@@ -16,6 +17,10 @@ const ADDRESSES: usize = 40;
 const CLIENTS_PER_ADDRESS: usize = 15;
 /// Longer than a lease, so that a gateway that neglects its sidecars would lose them.
 const OVERLOAD: Duration = Duration::from_secs(3);
+/// The gateway alternates between these until it refuses a client. Clients need as much CPU time as
+/// it does, so it might keep up otherwise.
+const PAUSED: Duration = Duration::from_millis(60);
+const RUNNING: Duration = Duration::from_millis(10);
 
 /// Lets clients connect again and again until the runtime ends. Returns the first refusal, after
 /// the overload has lasted a while.
@@ -28,7 +33,7 @@ async fn overload(gateway: &Gateway) -> String {
     let rule = ServerRule::GatewayOf(cluster.trust_domain);
     let tls = client_config(rule, &bundles, None, alpn::CTL).unwrap();
     let settings = TransportSettings { tcp_fallback: false, ..TransportSettings::default() };
-    let (refused, mut refusal) = watch::channel(String::new());
+    let (refused, refusal) = watch::channel(String::new());
     for _ in 0..ADDRESSES {
         let endpoint = BootstrapEndpoint::bind(loopback().into(), &settings).unwrap();
         for _ in 0..CLIENTS_PER_ADDRESS {
@@ -45,7 +50,15 @@ async fn overload(gateway: &Gateway) -> String {
             });
         }
     }
-    tokio::time::timeout(SOON, refusal.changed()).await.expect("a client is refused").unwrap();
+    let deadline = Instant::now() + SOON;
+    while refusal.borrow().is_empty() {
+        assert!(Instant::now() < deadline, "no client is refused");
+        for (signal, time) in [(Signal::STOP, PAUSED), (Signal::CONT, RUNNING)] {
+            gateway.process.signal(signal);
+            // the runtime's timers wait for the clients
+            std::thread::sleep(time);
+        }
+    }
     let first = refusal.borrow().clone();
     tokio::time::sleep(OVERLOAD).await;
     first
