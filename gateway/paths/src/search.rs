@@ -17,6 +17,9 @@ const OBSERVE_FOR: Duration = Duration::from_millis(1000);
 const FAIL_AFTER: Duration = Duration::from_millis(200);
 const PASS_AFTER: Duration = Duration::from_millis(600);
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(3);
+/// TCP hides the loss of a line, and a short trial may by chance see few retransmissions. While the
+/// current path is usable, a tunnel can pass only after this time.
+const TCP_PASS_AFTER: Duration = Duration::from_millis(2600);
 /// How long a tunnel may take to open, plus six round trips.
 const TUNNEL_TIMEOUT: Duration = Duration::from_secs(1);
 /// 2 Mbit/s. Below it, the rate varies too much to tell anything, and trials cost little.
@@ -271,7 +274,10 @@ fn has_passed(paths: &CandidateSet, found: &Degradation, trial: PathTrial) -> Op
         && is_much_lower(tried.cost(), found.cost)
         && paths.fault(&current).is_some()
         || is_limited(found, &current) && tried.is_clean();
-    if age >= PASS_AFTER && carries_rate && is_better {
+    let is_usable =
+        found.rate >= HEAVY_RATE && !found.has_rate_collapsed() && !current.has_severe_loss();
+    let pass_after = if trial.path.is_tcp() && is_usable { TCP_PASS_AFTER } else { PASS_AFTER };
+    if age >= pass_after && carries_rate && is_better {
         return Some(true);
     }
     let slow_start =
