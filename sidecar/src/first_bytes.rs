@@ -6,7 +6,7 @@ mod client_hello;
 mod http_start;
 mod stated_name;
 
-pub(crate) use client_hello::peek_server_name;
+pub(crate) use client_hello::{peek_server_name, tls_fingerprint};
 pub(crate) use http_start::{DetectedProtocol, is_http2, sniff};
 pub(crate) use stated_name::peek_stated_name;
 

@@ -78,27 +78,28 @@ class Cluster:
         )
         self.command(f"export app-{self.name}.test")
 
-    def start_member(self, index: int, port: int) -> None:
-        """Starts a named instance of `db.test`, which is captured like a pod."""
+    def start_member(self, index: int, port: int, is_named: bool = True) -> None:
+        """Starts an instance of `db.test`, which is captured like a pod."""
         with inside(self.site.host(index)):
             flags = f"--gid 991 --capture-udp false --inbound redirect --served-port {port}"
             run(f"causeway sidecar init --capture redirect {flags}")
         self.launcher = ["setpriv", "--regid=991", "--clear-groups", "--bounding-set=-all"]
         serve = (f"--serve db.test:{port}/{kind}=127.0.0.1:{port}" for kind in ("opaque", "udp"))
+        name = f"--member db-{index}" if is_named else ""
         self._start(
             index,
             f"""sidecar --zone z1 --token-file {self._token("--service db.test")} {" ".join(serve)}
-            --state-dir /run/{self.site.host(index)} --member db-{index}
+            --state-dir /run/{self.site.host(index)} {name}
             --capture redirect --capture-udp false
             --dns-kubernetes cluster.local --dns-resolv-conf /dev/null""",
         )
         self.command("export db.test")
 
-    def start_ingress(self, peer: str) -> None:
+    def start_ingress(self, peer: str, flags: str = "") -> None:
         self._start(
             APPLICATION,
             f"""ingress --zone z1 --token-file {self._token("--account ingress")}
-            --max-per-client 10000 --client-timeout 15m
+            --max-per-client 10000 --client-timeout 15m {flags}
             --http 127.0.0.1:{traffic.MESH_PORT}=app-{peer}.test:80""",
         )
 

@@ -1,6 +1,7 @@
 """Stalled transfers fill a memory limit. Other calls must not wait for them."""
 
 import socket
+import ssl
 import statistics
 import time
 from collections.abc import Callable, Iterator
@@ -14,10 +15,11 @@ import slow_http2
 from cluster import Cluster
 from sharing import limited_sidecar, linked, private_mib
 from sites import APPLICATION
-from system import expect, new_socket, wait_for
+from system import expect, new_socket, run, wait_for
 from traffic import MESH_PORT, SERVER_PORT, connect, http_get
 
 MEMORY_LIMIT = 48 << 20
+TLS_PORT = 8443
 UPLOAD_HEAD = b"POST / HTTP/1.1\r\nHost: app\r\n"
 ENDLESS_BODY = b"Content-Length: 1000000000\r\n\r\n"
 CHUNK = bytes(64 << 10)
@@ -96,7 +98,7 @@ def call_ms(host: str) -> float:
 
 
 @contextmanager
-def limited_path(role: str) -> Iterator[tuple[str, Cluster]]:
+def limited_path(role: str, ingress_flags: str = "") -> Iterator[tuple[str, Cluster]]:
     """Yields the client's host, and the cluster whose sidecar has the limit."""
     a, b, _line = linked(1000, 4)
     serve(b.client)
@@ -104,7 +106,7 @@ def limited_path(role: str) -> Iterator[tuple[str, Cluster]]:
     client = partial(a.start_client, APPLICATION, "b")
     limited, start_limited, start_other = {
         "client": (a, client, server),
-        "ingress": (a, partial(a.start_ingress, "b"), server),
+        "ingress": (a, partial(a.start_ingress, "b", ingress_flags), server),
         "server": (b, server, client),
     }[role]
     start_other()
@@ -153,6 +155,33 @@ def flood(role: str) -> None:
         )
 
 
+def tls_uploads() -> None:
+    """Another program calls from the address of the uploads, as behind a load balancer."""
+    run(
+        "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout app.key "
+        "-out app.crt -subj /CN=app.test -addext subjectAltName=DNS:app.test"
+    )
+    context = ssl.create_default_context(cafile="app.crt")
+    flags = f"--https 127.0.0.1:{TLS_PORT}=app-b.test:80 --certificate app.crt,app.key"
+    curl = f"curl -sS -m 5 --http1.1 --noproxy app.test --resolve app.test:{TLS_PORT}:127.0.0.1"
+
+    def upload(connection: socket.socket) -> None:
+        with suppress(OSError):
+            connection.connect(("127.0.0.1", TLS_PORT))
+            send_endlessly(context.wrap_socket(connection, server_hostname="app.test"), UPLOAD_HEAD)
+
+    with limited_path("ingress", flags) as (host, _):
+        started = 0
+        while started < len(ARRIVED) + 3 * EXCESS_TRANSFERS:
+            expect(started < 10_000, "the memory does not fill")
+            for connection in (use_small_buffers(new_socket(host)) for _ in range(20)):
+                Thread(target=upload, args=(connection,), daemon=True).start()
+                started += 1
+            text = run(f"ip netns exec {host} {curl} --cacert app.crt https://app.test:{TLS_PORT}")
+            expect(text == "ok", text)
+        print(f"of {started} uploads, {len(ARRIVED)} run; every call beside them has succeeded")
+
+
 def burst() -> None:
     """Uploads of three times the limit arrive at once. All must finish."""
     with limited_path("client") as (host, _):
@@ -179,4 +208,4 @@ SCENARIOS: dict[str, Callable[[], None]] = {
     for role in ("client", "ingress", "server")
 }
 SCENARIOS |= {f"flood-{role}": partial(flood, role) for role in ("client", "ingress")}
-SCENARIOS["burst"] = burst
+SCENARIOS |= {"burst": burst, "tls-uploads": tls_uploads}

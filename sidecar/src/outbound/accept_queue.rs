@@ -5,6 +5,7 @@
 
 use super::admission::OutboundAdmission;
 use super::error::OutboundError;
+use crate::first_bytes::tls_fingerprint;
 use crate::tcp_options::{size_local_buffers, size_remote_buffer};
 use causeway_capture::original_destination;
 use causeway_runtime::WorkerPlacement;
@@ -38,6 +39,8 @@ const FIRST_BYTES_TIMEOUT: Duration = Duration::from_millis(100);
 const UPLOAD_BYTES: usize = 16 << 10;
 /// Enough for an HTTP/1 method and the start of a path.
 const PREFIX_BYTES: usize = 8;
+/// Enough for a ClientHello with a post-quantum key share and a ticket.
+const PEEK_BYTES: usize = 4 << 10;
 
 /// A connection that may start.
 pub(super) struct IncomingConnection {
@@ -199,15 +202,16 @@ fn memory_bytes(buffered: usize) -> u64 {
     SOCKET_BYTES + if memory::counts_socket_buffers() { buffered as u64 } else { 0 }
 }
 
-/// Uploads to one address form a class. Other connections also differ by client and first text.
+/// Uploads to one address form a class. Other connections also differ by client and first bytes.
 fn classify(tcp: &TcpStream, from: SocketAddr, is_upload: bool) -> AdmissionClass {
     let to = original_destination(tcp).or_else(|_| tcp.local_addr()).ok();
     if is_upload {
         return AdmissionClass::for_connection(to);
     }
-    let mut prefix = [0; PREFIX_BYTES];
-    let count = recv(tcp, &mut prefix[..], RecvFlags::PEEK).map_or(0, |(count, _)| count);
+    let mut buffer = [0; PEEK_BYTES];
+    let count = recv(tcp, &mut buffer[..], RecvFlags::PEEK).map_or(0, |(count, _)| count);
+    let bytes = &buffer[..count];
     let is_text = |byte: &&u8| byte.is_ascii_alphabetic() || b" /".contains(byte);
-    let length = prefix.iter().take(count).take_while(is_text).count();
-    AdmissionClass::for_connection((to, from.ip(), &prefix[..length]))
+    let length = bytes.iter().take(PREFIX_BYTES).take_while(is_text).count();
+    AdmissionClass::for_connection((to, from.ip(), &bytes[..length], tls_fingerprint(bytes)))
 }
