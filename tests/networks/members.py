@@ -121,6 +121,17 @@ def expect_closed_port(client: Member, server: Member) -> None:
     wait_for("the port is open again", partial(expect_addresses, client, server))
 
 
+def expect_only_member_awaited(client: Member, server: Member, other: Member) -> None:
+    """The other host loses its name, so the service stays healthy and lists no member."""
+    cluster = server.cluster
+    cluster.processes[other.index].kill()
+    cluster.processes[other.index].wait()
+    cluster.start_member(other.index, PORT, is_named=False)
+    send = cluster.processes[server.index].send_signal
+    expect_silence(client, server, partial(send, SIGSTOP), partial(send, SIGCONT))
+    expect_no_failover(client, server)
+
+
 def test() -> None:
     Path("resolv.conf").write_text("nameserver 127.0.0.1\n")
     run("mount --bind resolv.conf /etc/resolv.conf")
@@ -146,3 +157,4 @@ def test() -> None:
     # in the end, the link stays stale for 16 s after it has returned
     for _ in range(6):
         expect_silence(client, members[2], partial(line.drop, ""), line.repair)
+    expect_only_member_awaited(client, *members[2:])

@@ -96,9 +96,29 @@ pub struct OfferDnsListing {
 }
 
 impl OfferDnsListing {
-    /// Whether the `earlier` listing must be kept, because this one's gateway knows less.
-    pub fn knows_less_than(&self, earlier: &Self) -> bool {
-        self.is_pending || earlier.has_inventory && !self.has_inventory
+    /// Copies from an `earlier` listing what this one's gateway does not know.
+    pub fn complete_from(&mut self, earlier: &Self) {
+        // with pods, a gateway on the way has completed it already
+        if self.has_inventory || self.members.iter().any(|member| member.is_pod) {
+            return;
+        }
+        let is_unknown = |member: &&MemberView| self.is_pending || member.is_pod;
+        let mut members: Vec<_> = earlier.members.iter().filter(is_unknown).cloned().collect();
+        if self.is_pending || !members.is_empty() {
+            self.addressing = earlier.addressing;
+        }
+        if self.named_ports.is_empty() {
+            self.named_ports.clone_from(&earlier.named_ports);
+        }
+        for member in &mut members {
+            // nobody would report that they open
+            member.closed_ports.clear();
+            self.members.retain(|host| host.host != member.host);
+        }
+        members.append(&mut self.members);
+        members.truncate(MAX_MEMBERS);
+        self.members = members;
+        self.is_pending &= earlier.is_pending;
     }
 }
 

@@ -65,13 +65,8 @@ impl EndpointCache {
         for member in &mut accepted.listing.members {
             member.endpoint.take_if(|endpoint| !self.is_acceptable(endpoint));
         }
-        if let Some(cached) = self.cached.get(&accepted.handle)
-            && accepted.listing.knows_less_than(&cached.listing)
-        {
-            let silent_endpoints = accepted.listing.silent_endpoints;
-            accepted.listing = OfferDnsListing { silent_endpoints, ..cached.listing.clone() };
-            // nobody would report that they open
-            accepted.listing.members.iter_mut().for_each(|member| member.closed_ports.clear());
+        if let Some(cached) = self.cached.get(&accepted.handle) {
+            accepted.listing.complete_from(&cached.listing);
         }
         let change = EndpointChange {
             changed: self.cached.get(&frame.handle) != Some(&accepted),

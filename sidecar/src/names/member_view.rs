@@ -39,6 +39,12 @@ impl MemberFilter {
                     *member = MemberView { is_published: false, endpoint: None, ..member.clone() }
                 }
             }
+            if member.is_pod && member.endpoint.is_none() && !offer.listing.has_inventory {
+                // its gateway cannot name a pod that has returned, but lists its sidecar
+                let mut endpoints = offer.endpoints.iter();
+                member.endpoint =
+                    endpoints.find(|one| Some(one.instance) == self.instance).cloned();
+            }
             self.instance = member.endpoint.as_ref().map(|one| one.instance).or(self.instance);
             let has_silent = member.endpoint.is_none() && may_be_silent(self.instance, offer);
             narrowed.offers.push(Offer { has_silent, ..only(member, offer) });
@@ -91,6 +97,50 @@ fn only(member: &MemberView, offer: &Offer) -> Offer {
 mod tests {
     use super::*;
     use crate::names::tests::view;
+    use causeway_model::ServiceHandle;
+    use causeway_wire::Cid;
+    use causeway_wire::view::EndpointView;
+
+    #[test]
+    fn a_member_returns_while_its_gateway_lacks_the_inventory() {
+        for is_pod in [true, false] {
+            let mut view = view("db.shop", &["80"]);
+            let cluster = view.offers[0].cluster.clone();
+            let endpoint = |id| EndpointView {
+                instance: WorkloadId(id),
+                cid: Cid::service(cluster.id, ServiceHandle(1), id),
+                locality: cluster.locality.clone(),
+                weight: 1,
+                health: Health::Healthy,
+            };
+            let member = |id: Option<u64>| MemberView {
+                closed_ports: Vec::new(),
+                host: "db-0".parse().unwrap(),
+                is_pod,
+                is_published: true,
+                endpoint: id.map(endpoint),
+            };
+            let name = name_in(&view.offers[0], &member(None));
+            let mut filter = MemberFilter::new(VipName::member(view.name.clone(), &name));
+            for (has_inventory, id) in
+                [(true, Some(1)), (true, None), (false, None), (false, Some(1))]
+            {
+                let mut listing = OfferDnsListing { has_inventory, ..OfferDnsListing::default() };
+                if has_inventory || !is_pod {
+                    listing.members.push(member(id));
+                }
+                let offer = &mut view.offers[0];
+                listing.complete_from(&offer.listing);
+                assert_eq!(listing.members.len(), 1);
+                offer.listing = listing;
+                offer.endpoints = [2].into_iter().chain(id).map(endpoint).collect();
+                assert_eq!(
+                    filter.apply(&view).unwrap().offers[0].endpoints.pop(),
+                    id.map(endpoint)
+                );
+            }
+        }
+    }
 
     #[test]
     fn a_stopped_member_is_not_silent_because_another_is() {

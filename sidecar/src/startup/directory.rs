@@ -81,10 +81,8 @@ fn restricted(all: ServiceWatch, keeps: impl Fn(&Offer) -> bool + Send + 'static
         let mut view = view.clone();
         view.offers.retain(&keeps);
         for offer in &mut view.offers {
-            if let Some(known) = listings.remove(&offer.cluster.id)
-                && offer.listing.knows_less_than(&known)
-            {
-                offer.listing = known;
+            if let Some(known) = listings.remove(&offer.cluster.id) {
+                offer.listing.complete_from(&known);
             }
         }
         listings =

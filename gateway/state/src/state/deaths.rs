@@ -10,10 +10,10 @@ mod tests;
 
 pub(super) use observer::check_continuously;
 
-use causeway_model::{Health, MAX_MEMBERS, ServiceName, WorkloadId};
+use causeway_model::{MAX_MEMBERS, ServiceName, WorkloadId};
 use causeway_presence::WorkloadRow;
 use causeway_wire::view::MAX_SILENT_WAIT;
-use silent_services::SilentServices;
+use silent_services::{LastEndpointState, SilentServices};
 use std::collections::{BTreeSet, HashMap};
 use std::hash::{BuildHasher, RandomState};
 use std::net::{IpAddr, SocketAddr};
@@ -62,8 +62,8 @@ struct TrackedWorkload {
     since: Instant,
     is_deregistered: bool,
     is_dead: bool,
-    /// Its healthy services. While it is absent, they count in [`DeathTracker::silent`].
-    services: Box<[ServiceName]>,
+    /// While it is absent, they count in [`DeathTracker::silent`].
+    services: Box<[LastEndpointState]>,
     /// From the time of its lease. NAT or a firewall may refuse datagrams for an open port.
     observed: LivenessCheck,
     /// Hashes of its identity and of its key, each with its own IP address.
@@ -121,8 +121,7 @@ impl DeathTracker {
             tracked.is_dead = false;
             self.silent.remove(row.workload, &tracked.services);
         }
-        let healthy = row.services.iter().filter(|served| served.health == Health::Healthy);
-        tracked.services = healthy.map(|served| served.name.clone()).collect();
+        tracked.services = LastEndpointState::all_of(row);
         self.check_at(now, row.workload);
     }
 
@@ -142,19 +141,25 @@ impl DeathTracker {
         self.check_at(now, workload);
     }
 
-    /// Whether an endpoint of `service` has fallen silent, and is worth waiting for.
+    /// Whether a healthy endpoint of `service` has fallen silent, and is worth waiting for.
     pub(super) fn has_silent(&self, service: &ServiceName) -> bool {
-        self.silent.of(service).is_some()
+        self.silent.of(service).is_some_and(|silent| silent.healthy_count > 0)
     }
 
-    /// Up to [`MAX_MEMBERS`] such endpoints.
+    /// The same for a host with a member name, whatever its health.
+    pub(super) fn has_silent_named_host(&self, service: &ServiceName) -> bool {
+        self.silent.of(service).is_some_and(|silent| silent.named_host_count > 0)
+    }
+
+    /// Up to [`MAX_MEMBERS`] silent endpoints, whatever their health.
     pub(super) fn silent_endpoints(&self, service: &ServiceName) -> Vec<WorkloadId> {
-        self.silent.of(service).into_iter().flatten().take(MAX_MEMBERS).copied().collect()
+        let all = self.silent.of(service).into_iter().flat_map(|silent| &silent.all);
+        all.take(MAX_MEMBERS).copied().collect()
     }
 
     /// Stops waiting for `workload` if it is dead or has been silent for long. Then returns its
     /// services.
-    pub(super) fn end_wait(&mut self, now: Instant, workload: WorkloadId) -> Vec<ServiceName> {
+    fn end_wait(&mut self, now: Instant, workload: WorkloadId) -> Vec<LastEndpointState> {
         let Some(tracked) = self.workloads.get_mut(&workload) else { return Vec::new() };
         if tracked.is_present || !tracked.is_dead && now < tracked.since + MAX_SILENT_WAIT {
             return Vec::new();

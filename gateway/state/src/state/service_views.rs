@@ -227,27 +227,6 @@ impl ServiceViews {
         })
     }
 
-    /// The names of the ports and members of `name` in this cluster.
-    pub fn listing(&self, name: &ServiceName) -> OfferDnsListing {
-        let keys = &self.replica.cid_keys(&self.replica.catalog());
-        let presence = &self.workloads.read().presence;
-        let table = self.platform.read();
-        self.own_listing(&ListingSources {
-            name,
-            presence,
-            platform: table.platform.as_ref(),
-            keys,
-        })
-    }
-
-    fn own_listing(&self, sources: &ListingSources<'_>) -> OfferDnsListing {
-        let mut listing = sources.listing();
-        if !listing.members.is_empty() {
-            listing.silent_endpoints = self.workloads.deaths.lock().silent_endpoints(sources.name);
-        }
-        listing
-    }
-
     /// [`Offer::has_silent`] of this cluster's offer of `name`.
     pub fn has_silent(&self, name: &ServiceName) -> bool {
         !self.workloads.has_healthy(name) && self.workloads.deaths.lock().has_silent(name)

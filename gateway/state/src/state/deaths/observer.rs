@@ -55,10 +55,13 @@ async fn check(state: GatewayState, workload: WorkloadId, earlier: LivenessCheck
         tracing::debug!(%workload, cause = ?proof, "a sidecar is dead: telling its peers");
         state.changes.notify(StateChange::WorkloadGone(workload));
     }
-    let mut services = state.workloads.deaths.lock().end_wait(Instant::now(), workload);
-    services.retain(|service| {
-        !state.workloads.has_healthy(service) || !state.services.listing(service).members.is_empty()
+    let mut ended = state.workloads.deaths.lock().end_wait(Instant::now(), workload);
+    ended.retain(|last| {
+        last.is_named_host
+            || !state.workloads.has_healthy(&last.service)
+            || !state.services.listing(&last.service).members.is_empty()
     });
+    let services: Vec<_> = ended.into_iter().map(|last| last.service).collect();
     if !services.is_empty() {
         state.changes.notify_services(services);
     }

@@ -1,28 +1,64 @@
-//! Lists the endpoints of each service that were healthy when they fell silent.
+//! Lists the endpoints of each service that have fallen silent.
 
-use causeway_model::{ServiceName, WorkloadId};
+use causeway_model::{Health, ServiceName, WorkloadId};
+use causeway_presence::WorkloadRow;
 use std::collections::{BTreeSet, HashMap};
 
+/// What a workload was for one service while it had a lease.
+#[derive(Debug)]
+pub(super) struct LastEndpointState {
+    pub(super) service: ServiceName,
+    is_healthy: bool,
+    pub(super) is_named_host: bool,
+}
+
+impl LastEndpointState {
+    pub(super) fn all_of(row: &WorkloadRow) -> Box<[Self]> {
+        let states = row.services.iter().map(|served| Self {
+            service: served.name.clone(),
+            is_healthy: served.health == Health::Healthy,
+            is_named_host: row.member.is_some(),
+        });
+        states.collect()
+    }
+}
+
+/// The silent endpoints of one service.
 #[derive(Debug, Default)]
-pub(super) struct SilentServices(HashMap<ServiceName, BTreeSet<WorkloadId>>);
+pub(super) struct SilentEndpointSet {
+    pub(super) all: BTreeSet<WorkloadId>,
+    pub(super) healthy_count: usize,
+    pub(super) named_host_count: usize,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct SilentServices(HashMap<ServiceName, SilentEndpointSet>);
 
 impl SilentServices {
-    pub(super) fn of(&self, service: &ServiceName) -> Option<&BTreeSet<WorkloadId>> {
+    pub(super) fn of(&self, service: &ServiceName) -> Option<&SilentEndpointSet> {
         self.0.get(service)
     }
 
-    pub(super) fn add(&mut self, workload: WorkloadId, services: &[ServiceName]) {
-        for service in services {
-            self.0.entry(service.clone()).or_default().insert(workload);
+    pub(super) fn add(&mut self, workload: WorkloadId, states: &[LastEndpointState]) {
+        for state in states {
+            let silent = self.0.entry(state.service.clone()).or_default();
+            if silent.all.insert(workload) {
+                silent.healthy_count += usize::from(state.is_healthy);
+                silent.named_host_count += usize::from(state.is_named_host);
+            }
         }
     }
 
-    pub(super) fn remove(&mut self, workload: WorkloadId, services: &[ServiceName]) {
-        for service in services {
-            let Some(silent) = self.0.get_mut(service) else { continue };
-            silent.remove(&workload);
-            if silent.is_empty() {
-                self.0.remove(service);
+    /// Takes the `states` that were added.
+    pub(super) fn remove(&mut self, workload: WorkloadId, states: &[LastEndpointState]) {
+        for state in states {
+            let Some(silent) = self.0.get_mut(&state.service) else { continue };
+            if silent.all.remove(&workload) {
+                silent.healthy_count -= usize::from(state.is_healthy);
+                silent.named_host_count -= usize::from(state.is_named_host);
+            }
+            if silent.all.is_empty() {
+                self.0.remove(&state.service);
             }
         }
     }

@@ -1,6 +1,6 @@
 use super::DeathProof::{ClosedPort, Deleted, Deregistered, Successor};
 use super::*;
-use causeway_model::Locality;
+use causeway_model::{Health, Locality};
 
 const SILENT: WorkloadId = WorkloadId(1);
 
@@ -8,8 +8,8 @@ fn at_port(port: u16, is_refused: bool) -> LivenessCheck {
     LivenessCheck { source: Some(([127, 0, 0, 1], port).into()), is_refused, ..Default::default() }
 }
 
-fn attach(tracker: &mut DeathTracker, now: Instant, id: u64, key: u8, observed: LivenessCheck) {
-    let row = WorkloadRow {
+fn row(id: u64, key: u8, observed: &LivenessCheck) -> WorkloadRow {
+    WorkloadRow {
         workload: WorkloadId(id),
         identity: "spiffe://iad.mesh/ns/shop/sa/pay".parse().unwrap(),
         services: vec![causeway_presence::WorkloadService {
@@ -28,7 +28,11 @@ fn attach(tracker: &mut DeathTracker, now: Instant, id: u64, key: u8, observed: 
         member: None,
         closed_ports: Default::default(),
         instance: None,
-    };
+    }
+}
+
+fn attach(tracker: &mut DeathTracker, now: Instant, id: u64, key: u8, observed: LivenessCheck) {
+    let row = row(id, key, &observed);
     tracker.handle_present(now, &row);
     assert_eq!(tracker.handle_observation(now, row.workload, observed), None);
 }
@@ -106,4 +110,15 @@ fn a_service_waits_for_a_silent_endpoint_until_it_returns_is_dead_or_is_late() {
         attach(&mut tracker, later, 1, 1, at_port(7, false));
         assert!(!tracker.has_silent(&pay));
     }
+}
+
+#[test]
+fn an_unhealthy_endpoint_is_awaited_only_as_a_member() {
+    let mut tracker = DeathTracker::default();
+    let mut row = row(1, 1, &at_port(7, false));
+    row.services[0].health = Health::Unhealthy;
+    tracker.handle_present(Instant::now(), &row);
+    tracker.handle_absent(Instant::now(), SILENT);
+    assert!(!tracker.has_silent(&row.services[0].name));
+    assert_eq!(tracker.silent_endpoints(&row.services[0].name), [SILENT]);
 }

@@ -1,6 +1,6 @@
 //! Lists the names of a service's ports and members.
 
-use super::{LocalEndpoint, endpoint_views};
+use super::{LocalEndpoint, ServiceViews, endpoint_views};
 use crate::state::platform::PlatformState;
 use causeway_model::inventory::{PlatformMember, PlatformService};
 use causeway_model::{Health, Label, MAX_MEMBERS, PortSet, ServiceAddressing, ServiceName};
@@ -15,6 +15,30 @@ const MAX_SEARCHED: usize = 4 * MAX_MEMBERS;
 /// Keeps a view of many clusters within one frame.
 const MAX_NAMES_PER_VIEW: usize = 2048;
 
+impl ServiceViews {
+    /// The names of the ports and members of `name` in this cluster.
+    pub fn listing(&self, name: &ServiceName) -> OfferDnsListing {
+        let keys = &self.replica.cid_keys(&self.replica.catalog());
+        let presence = &self.workloads.read().presence;
+        let table = self.platform.read();
+        self.own_listing(&ListingSources {
+            name,
+            presence,
+            platform: table.platform.as_ref(),
+            keys,
+        })
+    }
+
+    pub(super) fn own_listing(&self, sources: &ListingSources<'_>) -> OfferDnsListing {
+        let mut listing = sources.listing();
+        let deaths = self.workloads.deaths.lock();
+        if !listing.members.is_empty() || deaths.has_silent_named_host(sources.name) {
+            listing.silent_endpoints = deaths.silent_endpoints(sources.name);
+        }
+        listing
+    }
+}
+
 /// What the listing of one service is made from.
 pub(super) struct ListingSources<'a> {
     pub(super) name: &'a ServiceName,
@@ -24,7 +48,7 @@ pub(super) struct ListingSources<'a> {
 }
 
 impl ListingSources<'_> {
-    pub(super) fn listing(&self) -> OfferDnsListing {
+    fn listing(&self) -> OfferDnsListing {
         let mut hosts = self.named_hosts();
         let named: usize = hosts.values().map(Vec::len).sum();
         let mut listing = OfferDnsListing {
