@@ -3,6 +3,7 @@
 import json
 from collections.abc import Callable
 from functools import partial
+from itertools import product
 from random import Random
 
 from harness.tasks import StepFailed, concurrently, run, wait_for
@@ -131,9 +132,61 @@ def valkey(_: Random) -> None:
     print(f"valkey: {primary()} has taken over")
 
 
+def valkey_cluster(random: Random) -> None:
+    members = list(product(TWO_SITES, ["valkey-cluster-0", "valkey-cluster-1"]))
+    keys = [str(number) for number in range(40)]
+
+    def for_each_key(site: Site, command: str) -> list[str]:
+        script = f"for key in {' '.join(keys)}; do valkey-cli -c {command}; done"
+        return site.execute("valkey-cluster-1", "sh", "-c", script).split()
+
+    def has_all(site: Site) -> bool:
+        return for_each_key(site, "get $key") == keys
+
+    deploy("valkey-cluster", TWO_SITES, 2)
+    names = [f"{pod}.valkey-cluster.data.at.{site.name}.mesh:6379" for site, pod in members]
+    create = ["valkey-cli", "--cluster", "create", *names, "--cluster-yes"]
+    SITES[0].execute("valkey-cluster-0", *create)
+    wait_for("the writes", lambda: set(for_each_key(SITES[0], "set $key $key")) == {"OK"})
+    random.choice(TWO_SITES).replace("valkey-cluster-0")
+    for site in TWO_SITES:
+        wait_for(f"{site.name} reads all shards", partial(has_all, site))
+    print(f"valkey-cluster: both clusters read all {len(keys)} keys after a member was replaced")
+
+
+def alertmanager(random: Random) -> None:
+    members = list(product(TWO_SITES, ["alertmanager-0", "alertmanager-1"]))
+
+    def metric(name: str) -> list[float]:
+        """Its sum at each member."""
+        sums = []
+        for site, pod in members:
+            lines = site.execute(pod, "wget", "-qO-", "http://127.0.0.1:9093/metrics").splitlines()
+            series = (line for line in lines if line.startswith(f"alertmanager_cluster_{name}"))
+            sums.append(sum(float(line.split()[-1]) for line in series))
+        return sums
+
+    def expect_cluster() -> None:
+        wait_for("all know each other", lambda: set(metric("members")) == {len(members)})
+        # only replies over UDP count
+        goal = max(metric("pings_seconds_count")) + 15
+        wait_for("the pings", lambda: min(metric("pings_seconds_count")) >= goal, 300)
+
+    deploy("alertmanager", TWO_SITES, 2)
+    expect_cluster()
+    if any(left := metric("peers_left_total")):
+        raise StepFailed(f"running members were declared dead: {left}")
+    random.choice(TWO_SITES).replace("alertmanager-0")
+    wait_for("the old member has left", lambda: sum(metric("peers_left_total")) >= len(members) - 1)
+    expect_cluster()
+    print("alertmanager: 4 members gossip, also after one was replaced")
+
+
 TESTS: dict[str, Callable[[Random], None]] = {
     "etcd": etcd,
     "kafka": kafka,
     "mongodb": mongodb,
     "valkey": valkey,
+    "valkey-cluster": valkey_cluster,
+    "alertmanager": alertmanager,
 }

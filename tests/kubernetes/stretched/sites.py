@@ -18,6 +18,7 @@ LIBRARIES = f"/lib/{platform.machine()}-linux-gnu"
 MOUNTS = {
     str(PROGRAMS): PROGRAMS,
     "/opt/kafka/libs": PROGRAMS / "kafka",
+    "/usr/share/prometheus": Path("/usr/share/prometheus"),
     "/tests": Path(__file__).parent,
     LIBRARIES: Path(LIBRARIES),
 }
