@@ -78,6 +78,14 @@ impl PathQuality {
         self.loss() < HEAVY_LOSS * 2 / 3 && self.is_undelayed()
     }
 
+    /// Whether its loss is clearly below a fault. Over TCP, loss shows only as delay.
+    pub(crate) fn has_little_loss(&self) -> bool {
+        if self.over_tcp {
+            return self.extra_delay <= self.base_rtt / 16 + Duration::from_millis(1);
+        }
+        self.loss_bounds().1 < HEAVY_LOSS
+    }
+
     fn is_undelayed(&self) -> bool {
         self.extra_delay < self.delay_limit() * 2 / 3
     }

@@ -17,9 +17,8 @@ const OBSERVE_FOR: Duration = Duration::from_millis(1000);
 const FAIL_AFTER: Duration = Duration::from_millis(200);
 const PASS_AFTER: Duration = Duration::from_millis(600);
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(3);
-/// TCP hides the loss of a line, and a short trial may by chance see few retransmissions. While the
-/// current path is usable, a tunnel can pass only after this time.
-const TCP_PASS_AFTER: Duration = Duration::from_millis(2600);
+/// A path with the same moderate loss may by chance show little of it in a shorter trial.
+const MODERATE_LOSS_TRIAL: Duration = Duration::from_millis(2600);
 /// How long a tunnel may take to open, plus six round trips.
 const TUNNEL_TIMEOUT: Duration = Duration::from_secs(1);
 /// 2 Mbit/s. Below it, the rate varies too much to tell anything, and trials cost little.
@@ -58,6 +57,13 @@ impl Degradation {
     pub(crate) fn has_rate_collapsed(&self) -> bool {
         self.peak >= HEAVY_RATE
             && (MIN_TRIAL_RATE.max(self.peak / 50) / 4..self.peak / 4).contains(&self.rate)
+    }
+
+    /// Whether a transfer goes on at a useful rate in spite of loss.
+    fn has_moderate_loss(&self) -> bool {
+        matches!(self.fault, PathFault::Loss(_))
+            && self.rate >= HEAVY_RATE
+            && !self.has_rate_collapsed()
     }
 
     /// Whether the rate had fallen, and `rate` is close to the former one.
@@ -274,10 +280,13 @@ fn has_passed(paths: &CandidateSet, found: &Degradation, trial: PathTrial) -> Op
         && is_much_lower(tried.cost(), found.cost)
         && paths.fault(&current).is_some()
         || is_limited(found, &current) && tried.is_clean();
-    let is_usable =
-        found.rate >= HEAVY_RATE && !found.has_rate_collapsed() && !current.has_severe_loss();
-    let pass_after = if trial.path.is_tcp() && is_usable { TCP_PASS_AFTER } else { PASS_AFTER };
-    if age >= pass_after && carries_rate && is_better {
+    // padding is steadier than traffic, so it loses somewhat less on an equal path
+    let is_conclusive = if found.has_moderate_loss() && !current.has_severe_loss() {
+        age >= MODERATE_LOSS_TRIAL && tried.has_little_loss()
+    } else {
+        age >= PASS_AFTER
+    };
+    if is_conclusive && carries_rate && is_better {
         return Some(true);
     }
     let slow_start =

@@ -95,6 +95,22 @@ fn equal_loss_under_light_traffic_is_no_reason_to_move() {
 }
 
 #[test]
+fn a_transfer_leaves_moderate_loss_only_for_a_path_without_it() {
+    for seed in seeds() {
+        for (other_loss, moves) in [(4, 0), (0, 1)] {
+            let paths: [(_, &[usize]); 2] = [(udp(0), &[0]), (udp(1), &[1])];
+            let mut link = SimulatedLink::new(seed, &[hop(20, 40); 2], &paths);
+            link.window = 80;
+            link.run(5);
+            link.hops[0].loss_percent = 8;
+            link.hops[1].loss_percent = other_loss;
+            link.run(120);
+            assert_eq!(link.selector.report().moves, moves, "{other_loss} % on the other path");
+        }
+    }
+}
+
+#[test]
 fn a_path_that_was_always_throttled_is_left_for_a_much_faster_one() {
     let mut link = with_transit(1, 40);
     (link.window, link.hops[1].rate) = (80, MBIT);
