@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// Congestion control copes with less loss than this, in thousandths.
 const HEAVY_LOSS: u64 = 30;
-const SEVERE_LOSS: u64 = 120;
+pub(crate) const SEVERE_LOSS: u64 = 120;
 /// The least extra delay that counts as a fault. On long paths, it is half the RTT.
 const HEAVY_DELAY: Duration = Duration::from_millis(30);
 /// Added to the cost of TCP, where one lost packet delays all connections.

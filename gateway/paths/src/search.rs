@@ -5,7 +5,7 @@
 //! four times the traffic, which no equal path can, and none behind the same bottleneck.
 
 use crate::candidates::{CandidateSet, LinkPathId};
-use crate::quality::{PathFault, PathQuality, is_much_lower};
+use crate::quality::{PathFault, PathQuality, SEVERE_LOSS, is_much_lower};
 use crate::trial::{MAX_TRIAL_RATE, MIN_TRIAL_RATE, PathTrial};
 use std::collections::BTreeSet;
 use std::mem::discriminant;
@@ -19,6 +19,8 @@ const PASS_AFTER: Duration = Duration::from_millis(600);
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(3);
 /// A path with the same moderate loss may by chance show little of it in a shorter trial.
 const MODERATE_LOSS_TRIAL: Duration = Duration::from_millis(2600);
+/// If the rate has collapsed, so many packets are enough.
+const MODERATE_LOSS_PACKETS: u64 = 250;
 /// How long a tunnel may take to open, plus six round trips.
 const TUNNEL_TIMEOUT: Duration = Duration::from_secs(1);
 /// 2 Mbit/s. Below it, the rate varies too much to tell anything, and trials cost little.
@@ -59,11 +61,9 @@ impl Degradation {
             && (MIN_TRIAL_RATE.max(self.peak / 50) / 4..self.peak / 4).contains(&self.rate)
     }
 
-    /// Whether a transfer goes on at a useful rate in spite of loss.
+    /// Whether a transfer has met loss that congestion control could cause by itself.
     fn has_moderate_loss(&self) -> bool {
-        matches!(self.fault, PathFault::Loss(_))
-            && self.rate >= HEAVY_RATE
-            && !self.has_rate_collapsed()
+        matches!(self.fault, PathFault::Loss(..SEVERE_LOSS)) && self.peak >= HEAVY_RATE
     }
 
     /// Whether the rate had fallen, and `rate` is close to the former one.
@@ -282,7 +282,9 @@ fn has_passed(paths: &CandidateSet, found: &Degradation, trial: PathTrial) -> Op
         || is_limited(found, &current) && tried.is_clean();
     // padding is steadier than traffic, so it loses somewhat less on an equal path
     let is_conclusive = if found.has_moderate_loss() && !current.has_severe_loss() {
-        age >= MODERATE_LOSS_TRIAL && tried.has_little_loss()
+        let is_urgent = found.has_rate_collapsed() && tried.sent >= MODERATE_LOSS_PACKETS;
+        let needed_age = if is_urgent { PASS_AFTER } else { MODERATE_LOSS_TRIAL };
+        age >= needed_age && tried.has_little_loss()
     } else {
         age >= PASS_AFTER
     };
