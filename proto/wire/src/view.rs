@@ -104,7 +104,9 @@ impl OfferDnsListing {
         }
         let is_unknown = |member: &&MemberView| self.is_pending || member.is_pod;
         let mut members: Vec<_> = earlier.members.iter().filter(is_unknown).cloned().collect();
-        if self.is_pending || !members.is_empty() {
+        // named hosts decide it themselves, unless there are pods too
+        let has_only_hosts = members.is_empty() && self.members.len() + earlier.members.len() > 0;
+        if !has_only_hosts {
             self.addressing = earlier.addressing;
         }
         if self.named_ports.is_empty() {
