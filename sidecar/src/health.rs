@@ -36,6 +36,10 @@ use tokio_util::sync::CancellationToken;
 
 /// Minimum time between two checks of a port.
 const MIN_CHECK_GAP: Duration = Duration::from_millis(100);
+/// While connections arrive, the listener of a pod or member is looked up this often. Until clients
+/// know that it has closed, their `connect` succeeds, and they do not try their next host.
+const LISTENER_POLL_INTERVAL: Duration = Duration::from_millis(20);
+const LISTENER_POLL_PERIOD: Duration = Duration::from_secs(3);
 /// Connect timeout of a passive check.
 const PASSIVE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -49,6 +53,8 @@ struct CheckedPort {
     state: PortHealthState,
     /// Notified when the application refuses a connection.
     refused: Arc<Notify>,
+    /// Whether clients are told that it is closed, and the socket table shows that.
+    polls_listener: bool,
 }
 
 impl CheckedPort {
@@ -162,6 +168,8 @@ fn checked_ports(
         let Some(refused) = app.refusal_notify(&serve.service, serve.port.port) else {
             continue;
         };
+        let addr = app.addr(&serve.service, serve.port.port);
+        let is_observable = addr.is_some_and(host_ports::is_observable);
         let of = |method, timeout, schedule, state| CheckedPort {
             service: serve.service.clone(),
             port: serve.port.port,
@@ -170,11 +178,11 @@ fn checked_ports(
             schedule,
             state,
             refused: Arc::clone(&refused),
+            polls_listener: is_observable && (config.instance.is_some() || config.member.is_some()),
         };
         if config.passive_health && is_unchecked(config, serve) {
             let state = PortHealthState::passive(!refusing.contains(serve));
-            let addr = app.addr(&serve.service, serve.port.port);
-            let schedule = if addr.is_some_and(host_ports::is_observable) {
+            let schedule = if is_observable {
                 HealthCheckSchedule::socket_table()
             } else {
                 HealthCheckSchedule::passive()
@@ -246,6 +254,7 @@ impl HealthCheckTask {
             tokio::select! {
                 () = end.cancelled() => return,
                 () = due => {}
+                () = self.wait_listener_closed(), if self.target.polls_listener => {}
                 () = self.target.refused.notified() => {
                     sleep(not_before.saturating_duration_since(Instant::now())).await;
                     // a socket may be listening while something else refuses connections
@@ -271,6 +280,24 @@ impl HealthCheckTask {
             wait = self.target.schedule.next_delay(result, healthy, rand::random());
             wait = wait.map(|wait| wait.max(MIN_CHECK_GAP));
             not_before = Instant::now() + MIN_CHECK_GAP;
+        }
+    }
+
+    /// Resolves when a listener that is in use closes.
+    async fn wait_listener_closed(&self) {
+        let mut last_dial = self.app.last_dial.subscribe();
+        let is_recent = |last: &Option<std::time::Instant>| {
+            last.is_some_and(|at| at.elapsed() < LISTENER_POLL_PERIOD)
+        };
+        let addrs = self.app.addrs(&self.target.service, self.target.port);
+        let mut was_listening = false;
+        while last_dial.wait_for(is_recent).await.is_ok() {
+            let is_listening = addrs.iter().copied().any(host_ports::sock_diag::finds_listener);
+            if was_listening && !is_listening {
+                return;
+            }
+            was_listening = is_listening;
+            next_tick(LISTENER_POLL_INTERVAL).await;
         }
     }
 

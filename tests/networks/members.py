@@ -2,6 +2,7 @@
 
 import errno
 import socket
+import time
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -115,7 +116,15 @@ def expect_silence(
 
 def expect_closed_port(client: Member, server: Member) -> None:
     [address] = client.resolve(server.name)
+    log = Path(f"{client.host}.log")
+    reports = log.read_text().count("does not listen")
+    client.call(address)
+    closed_at = time.monotonic()
     server.tcp.shutdown(socket.SHUT_RD)
+    # a call would make the server's sidecar look
+    while log.read_text().count("does not listen") == reports:
+        expect(time.monotonic() < closed_at + 30, "the client's sidecar reports no closed port")
+    print(f"a closed port in {server.cluster.name}: after {time.monotonic() - closed_at:.3f} s")
     expect_connect_error(client, address, errno.ECONNREFUSED)
     server.listen()
     wait_for("the port is open again", partial(expect_addresses, client, server))

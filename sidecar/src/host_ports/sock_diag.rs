@@ -67,7 +67,7 @@ pub(crate) fn has_keepalive_timer(from: SocketAddr, to: SocketAddr) -> bool {
 }
 
 /// Whether one lookup, which is much cheaper than a list, finds a listener for `addr`.
-pub(super) fn finds_listener(addr: SocketAddr) -> bool {
+pub(crate) fn finds_listener(addr: SocketAddr) -> bool {
     look_up(addr, SocketAddr::new(addr.ip(), 0)).is_some_and(|buffer| {
         field(&buffer, 4) == Some(SOCK_DIAG_BY_FAMILY.to_ne_bytes())
             && u32::from(buffer[HEADER_BYTES + 1]) == TCP_LISTEN

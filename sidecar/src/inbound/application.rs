@@ -21,9 +21,9 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::net::TcpStream;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 use upstream::{AppUpstream, OwnAddresses, is_localhost};
 
@@ -52,6 +52,8 @@ pub(crate) struct AppConnector {
     /// Pooled HTTP connections.
     pool: AppConnectionPool<AppPoolKey>,
     pub(crate) closed_ports: ClosedApplicationPorts,
+    /// When a caller in the mesh last needed a new connection.
+    pub(crate) last_dial: watch::Sender<Option<Instant>>,
 }
 
 /// Why there is no connection to the application.
@@ -85,6 +87,7 @@ impl AppConnector {
             backends: Arc::default(),
             pool: AppConnectionPool::default(),
             closed_ports: ClosedApplicationPorts::default(),
+            last_dial: watch::Sender::default(),
         };
         app.set_served(config, &config.serve);
         app
@@ -242,6 +245,7 @@ impl AppConnector {
         sources: &[IpAddr],
         limit: Duration,
     ) -> Result<TcpStream, AppConnectError> {
+        self.last_dial.send_replace(Some(Instant::now()));
         let upstream = self.served(service, PortKey::tcp(port))?;
         Self::dial(&upstream, upstream.connect(&self.client_source, sources), limit).await
     }
