@@ -57,6 +57,11 @@ impl DescriptorBudget {
             .map_err(|_| DescriptorLimitError { limit: self.limit })
     }
 
+    /// Whether less than a quarter of the limit is left.
+    pub(crate) fn is_short(&self) -> bool {
+        (self.free.available_permits() as u64) < self.limit.min(u32::MAX.into()) / 4
+    }
+
     /// Takes all remaining descriptors.
     #[cfg(test)]
     pub(crate) fn take_all(&self) -> OwnedSemaphorePermit {

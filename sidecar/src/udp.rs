@@ -9,6 +9,7 @@
 //! Payloads are dropped instead of blocking, and counted by reason. The encoding is in
 //! `causeway-wire`.
 
+mod eviction;
 mod handover;
 mod limits;
 mod outbox;

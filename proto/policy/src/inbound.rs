@@ -11,7 +11,7 @@ use crate::{
 };
 use causeway_model::{
     AccessMode, AccessPolicy, PolicyName, PortKey, PortSet, Protocol, ServiceName, SpiffeRole,
-    TokenIssuer, TrustDomain,
+    TokenIssuer, Transport, TrustDomain,
 };
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -223,7 +223,7 @@ impl InboundPolicy {
     }
 
     /// Like [`Self::authorize`], for a call that has begun. It outlasts the removal of its port,
-    /// as when a Kubernetes selector changes.
+    /// as when a Kubernetes selector changes. A UDP flow does not, because it might never end.
     pub fn authorize_open(
         &self,
         caller: &Caller,
@@ -233,7 +233,8 @@ impl InboundPolicy {
         let decision = self.authorize(caller, service, operation);
         match decision.refused {
             Some(RefuseReason::ServiceUnknown { .. } | RefuseReason::PortUnknown { .. })
-                if self.application.find(service, operation.port()).is_some() =>
+                if operation.port().transport == Transport::Tcp
+                    && self.application.find(service, operation.port()).is_some() =>
             {
                 self.decide(caller, service, operation)
             }

@@ -96,7 +96,7 @@ async fn admit(
         access.record_dry_run_refusal(&denial);
     }
     let overloaded = |detail: String| StreamRefusal::new(CloseCode::Overloaded, &detail);
-    let flow = Arc::clone(&inbound.flows.permits).try_acquire_owned().map_err(|_| {
+    let flow = inbound.flows.try_admit().ok_or_else(|| {
         overloaded(format!(
             "the limit of {} open flows is reached: raise limits.max-flows",
             inbound.limits.max_flows
@@ -126,13 +126,12 @@ async fn relay_flow(
     member: &mut BarrierMember,
     access: &mut AccessLogEntry,
 ) {
-    let limits = &inbound.flows;
     let outbox = FlowOutbox::new(&inbound.flows.budget, SentPayloads::Discard);
     let context = FlowContext {
         outbox: &outbox,
         sink,
         meter: &access.meter,
-        idle: limits.idle,
+        limits: &inbound.flows,
         drain: &inbound.drain,
     };
     // anything the application sends counts as a reply

@@ -50,7 +50,7 @@ pub(crate) struct FlowProxy {
 impl FlowProxy {
     pub(super) fn new(admission: OutboundAdmission, streams: Arc<StreamConnector>) -> Self {
         Self {
-            flows: FlowLimits::new(&admission.limits),
+            flows: FlowLimits::new(&admission.limits, admission.descriptors.clone()),
             handover: FlowHandover::default(),
             admission,
             streams,
@@ -186,7 +186,7 @@ impl UdpListener {
             all.dropped(UdpDropReason::Draining);
             return None;
         }
-        let Ok(permit) = Arc::clone(&outbound.flows.permits).try_acquire_owned() else {
+        let Some(permit) = outbound.flows.try_admit() else {
             all.dropped(UdpDropReason::MaxFlows);
             let limit = outbound.admission.limits.max_flows;
             self.warn_refused(&format!(

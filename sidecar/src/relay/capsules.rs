@@ -3,7 +3,7 @@
 use crate::access_log::{AccessLogEntry, ByteMeter};
 use crate::peer::StreamPeer;
 use crate::quic_stream::{RelayEnd, RelayStream};
-use crate::udp::{FlowOutbox, FlowSink};
+use crate::udp::{FlowLimits, FlowOutbox, FlowSink};
 use bytes::Bytes;
 use causeway_model::ReasonCode;
 use causeway_runtime::Drain;
@@ -11,6 +11,7 @@ use causeway_transport::{DataRecvStream, DataSendStream};
 use causeway_wire::CloseCode;
 use causeway_wire::datagram::CapsuleDecoder;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
@@ -26,7 +27,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 pub(crate) enum FlowEnd {
     /// The peer ended it.
     Done,
-    /// The idle timeout expired.
+    /// The idle timeout expired, or it was evicted.
     Idle,
     /// The peer reset it, or the connection is gone.
     Relay(RelayEnd),
@@ -77,11 +78,10 @@ impl CapsuleWriter {
 /// The state of a flow apart from its stream.
 pub(crate) struct FlowContext<'a> {
     pub(crate) outbox: &'a FlowOutbox,
-    pub(crate) sink: &'a FlowSink,
+    pub(crate) sink: &'a Arc<FlowSink>,
     /// The byte meter of its access log entry.
     pub(crate) meter: &'a ByteMeter,
-    /// The idle timeout.
-    pub(crate) idle: Duration,
+    pub(crate) limits: &'a FlowLimits,
     pub(crate) drain: &'a Drain,
 }
 
@@ -130,17 +130,29 @@ async fn read(recv: &mut DataRecvStream, sink: &FlowSink) -> FlowEnd {
 
 impl FlowContext<'_> {
     /// Resolves on the idle timeout, which is shortened before an exit because UDP has no close.
-    /// Reports byte counts meanwhile.
+    /// Also resolves on its eviction. Reports byte counts meanwhile.
     async fn wait_idle(&self) {
         let mut exiting = pin!(self.drain.grace_period_started());
-        let mut limit = self.idle;
+        let mut limit = self.limits.idle;
+        // the time for opening the flow is not idle time
+        self.sink.activity.touch(Instant::now());
+        self.limits.allow_eviction(self.sink);
         loop {
             let left = limit.saturating_sub(self.sink.activity.idle_for());
             if left.is_zero() {
                 return;
             }
             tokio::select! {
-                () = sleep(left.min(REPORT_INTERVAL)) => self.meter.add_flow(&self.sink.counts),
+                () = sleep(left.min(REPORT_INTERVAL)) => {
+                    self.meter.add_flow(&self.sink.counts);
+                    self.limits.make_room();
+                }
+                () = self.sink.eviction.notified() => {
+                    // unless a datagram has arrived since it was selected
+                    if self.sink.activity.idle_for() > self.sink.activity.used_for() {
+                        return;
+                    }
+                }
                 () = &mut exiting, if limit > DRAIN_IDLE_TIMEOUT => limit = DRAIN_IDLE_TIMEOUT,
             }
         }

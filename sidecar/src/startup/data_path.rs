@@ -284,7 +284,7 @@ impl DataPathBuilder<'_> {
             peers: permits(),
             identity_counts: IdentityCounts::default(),
             streams: permits(),
-            flows: FlowLimits::new(&limits),
+            flows: FlowLimits::new(&limits, self.admission.descriptors.clone()),
             descriptors: self.admission.descriptors.clone(),
             limits,
         })

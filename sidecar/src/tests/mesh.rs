@@ -321,7 +321,7 @@ impl Setup<'_> {
             peers: permits(),
             identity_counts: IdentityCounts::default(),
             streams: permits(),
-            flows: FlowLimits::new(&config.limits),
+            flows: FlowLimits::new(&config.limits, DescriptorBudget::new(1_000_000, 0)),
             descriptors: DescriptorBudget::new(1_000_000, 0),
         });
         let accepting = tokio::spawn(Arc::clone(&inbound).accept(endpoint.clone()));

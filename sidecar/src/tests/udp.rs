@@ -299,6 +299,31 @@ async fn a_flood_of_flows_is_bounded() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn finished_flows_make_room_and_an_active_one_stays() {
+    let (app, _) = udp_echo(b"").await;
+    let world = world(&[Some(app)], "max-flows = 10").await;
+    let active = caller(world.listen).await;
+    let mut finished = Vec::new();
+    let short_flows = async {
+        for number in 0..30u8 {
+            let socket = caller(world.listen).await;
+            assert_eq!(insist(&socket, &[number]).await, [number]);
+            finished.push(socket);
+        }
+    };
+    let session = async {
+        loop {
+            insist(&active, b"ping").await;
+        }
+    };
+    tokio::select! {
+        () = short_flows => {}
+        () = session => {}
+    }
+    assert_eq!(world.client.metric("udp_flows_total{direction=\"outbound\"}"), 31);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn queued_payloads_are_bounded_and_keep_their_order() {
     let (app, _) = udp_echo(b"").await;
     // A long timeout gives a slow machine time to fill the queue. The 1 s attempt timeout does not

@@ -34,7 +34,12 @@ impl FlowActivity {
 
     /// Time since the last traffic.
     pub(crate) fn idle_for(&self) -> Duration {
-        self.began.elapsed().saturating_sub(Duration::from_millis(self.last.load(Relaxed)))
+        self.began.elapsed().saturating_sub(self.used_for())
+    }
+
+    /// Time from the start to the last traffic.
+    pub(crate) fn used_for(&self) -> Duration {
+        Duration::from_millis(self.last.load(Relaxed))
     }
 }
 
@@ -66,12 +71,21 @@ pub(crate) struct FlowSink {
     refusals: AtomicU32,
     /// Notified on each refusal.
     refused: Notify,
+    /// Notified when the flow should make room for others.
+    pub(crate) eviction: Notify,
 }
 
 impl FlowSink {
     pub(crate) fn new(socket: FlowSocket, counts: FlowCounters) -> Self {
         let activity = FlowActivity::new(Instant::now());
-        Self { socket, activity, counts, refusals: AtomicU32::new(0), refused: Notify::new() }
+        Self {
+            socket,
+            activity,
+            counts,
+            refusals: AtomicU32::new(0),
+            refused: Notify::new(),
+            eviction: Notify::new(),
+        }
     }
 
     /// Delivers a payload received at about `now`.

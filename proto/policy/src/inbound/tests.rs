@@ -144,6 +144,24 @@ fn access_policies_are_checked_last_and_deny_until_received() {
 }
 
 #[test]
+fn a_connection_outlasts_a_selector_change_and_a_udp_flow_does_not() {
+    let name = service("pay.shop");
+    let caller = Caller::new("spiffe://iad.mesh/ns/shop/sa/web".parse().unwrap());
+    for (port, continues) in [("53", true), ("53/udp", false)] {
+        let former = PortBinding {
+            service: name.clone(),
+            port: port.parse().unwrap(),
+            application: (Ipv4Addr::LOCALHOST, 5353).into(),
+        };
+        let operation = Operation::Opaque { port: former.port.key() };
+        let bindings = PortBindings { bindings: [former].into(), ..Default::default() };
+        let policy = policy().with_application(bindings);
+        assert!(!policy.authorize(&caller, &name, &operation).is_allowed());
+        assert_eq!(policy.authorize_open(&caller, &name, &operation).is_allowed(), continues);
+    }
+}
+
+#[test]
 fn a_udp_port_is_restricted_unless_every_address_is_allowed() {
     use serde_json::json;
     let rule = |action, cidr| json!({ "action": action, "from": [{ "cidr": cidr }] });

@@ -22,7 +22,7 @@ use causeway_model::ReasonCode;
 use causeway_transport::read_frame;
 use causeway_wire::data::{DataMessage, FlowStart, MAX_STREAM_HEADER, StreamHeader};
 use causeway_wire::datagram::{FLOW_PREFIX, FlowId};
-use causeway_wire::{CodecError, Message};
+use causeway_wire::{CloseCode, CodecError, Message};
 use std::convert::Infallible;
 use std::future::pending;
 use std::pin::pin;
@@ -174,7 +174,7 @@ async fn relay_flow(
         outbox: &flow.outbox,
         sink: &flow.sink,
         meter: &access.meter,
-        idle: outbound.flows.idle,
+        limits: &outbound.flows,
         drain: &outbound.admission.drain,
     };
     let end = tokio::select! {
@@ -187,6 +187,10 @@ async fn relay_flow(
     drop(slot);
     record_flow_end(end, access, lease.peer());
     let FlowEnd::Relay(RelayEnd::Stream(code)) = end else { return None };
+    if let Some(CloseCode::ServiceUnknown | CloseCode::PortUnknown) = CloseCode::from_code(code) {
+        // the endpoint has left the service
+        return None;
+    }
     let has_replied = flow.sink.counts.has_reply();
     match (is_retryable_refusal(code), has_replied) {
         (false, _) => Some(REFUSAL_PERIOD),
