@@ -178,7 +178,7 @@ fn checked_ports(
             schedule,
             state,
             refused: Arc::clone(&refused),
-            polls_listener: is_observable && (config.instance.is_some() || config.member.is_some()),
+            polls_listener: is_observable && app.reports_closed_ports,
         };
         if config.passive_health && is_unchecked(config, serve) {
             let state = PortHealthState::passive(!refusing.contains(serve));
@@ -285,14 +285,15 @@ impl HealthCheckTask {
 
     /// Resolves when a listener that is in use closes.
     async fn wait_listener_closed(&self) {
-        let mut last_dial = self.app.last_dial.subscribe();
+        let mut last_change = self.app.last_connection_change.subscribe();
         let is_recent = |last: &Option<std::time::Instant>| {
             last.is_some_and(|at| at.elapsed() < LISTENER_POLL_PERIOD)
         };
         let addrs = self.app.addrs(&self.target.service, self.target.port);
-        let mut was_listening = false;
-        while last_dial.wait_for(is_recent).await.is_ok() {
-            let is_listening = addrs.iter().copied().any(host_ports::sock_diag::finds_listener);
+        let finds_listener = || addrs.iter().copied().any(host_ports::sock_diag::finds_listener);
+        let mut was_listening = finds_listener();
+        while last_change.wait_for(is_recent).await.is_ok() {
+            let is_listening = finds_listener();
             if was_listening && !is_listening {
                 return;
             }

@@ -30,6 +30,7 @@ mod platform_callers;
 mod policy_barrier;
 mod refusal;
 mod request;
+mod session_end;
 mod silence_hold;
 mod stream_limit;
 mod stream_request;
@@ -76,6 +77,7 @@ use causeway_wire::{CloseCode, Message};
 use dry_run::record_dry_run_on_data;
 use memory_admission::{admit_stream, backlog_of, defer_stream};
 use refusal::{StreamRefusal, record_unsent_reply, refuse_stream, refuse_without_header};
+use session_end::end_after_port_report;
 use silence_hold::CallPath;
 use std::pin::pin;
 use std::sync::Arc;
@@ -356,12 +358,11 @@ async fn serve_connection(
     let ended = {
         let revoked = pin!(wait_revoked(&call));
         let idle = inbound.limits.idle_timeout.get();
+        let relay = pin!(relay_connection(&tcp, stream, prelude, would_refuse, access, peer, idle));
         tokio::select! {
             biased;
             refused = poll_when_woken(revoked) => Err(refused),
-            end = relay_connection(
-                &tcp, stream, prelude, would_refuse, access, peer, idle
-            ) => Ok(end),
+            end = end_after_port_report(&inbound.app, header, &tcp, relay) => Ok(end),
         }
     };
     match ended {

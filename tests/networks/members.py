@@ -8,6 +8,7 @@ from contextlib import suppress
 from functools import partial
 from itertools import product
 from pathlib import Path
+from select import select
 from signal import SIGCONT, SIGSTOP
 from threading import Thread
 
@@ -18,6 +19,8 @@ from system import expect, inside, new_socket, run, wait_for
 
 SERVICE = "db.test.svc.clusterset.local"
 PORT = 7000
+# longer than a sidecar watches a listener after a connection
+QUIET_SECONDS = 4
 
 
 class Member:
@@ -32,6 +35,8 @@ class Member:
         self.tcp.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         self.tcp.bind(("", PORT))
         self.udp.bind(("", PORT))
+        self.keeps_next = False
+        self.kept: list[socket.socket] = []
         self.listen()
         Thread(target=self._serve_udp, daemon=True).start()
         cluster.start_member(index, PORT)
@@ -41,6 +46,9 @@ class Member:
         with suppress(OSError):
             while True:
                 connection, (source, _) = self.tcp.accept()
+                if self.keeps_next:
+                    self.keeps_next = False
+                    self.kept.append(connection.dup())
                 with connection, suppress(ConnectionError):
                     connection.sendall(f"{self.name} {source}".encode())
 
@@ -130,6 +138,23 @@ def expect_closed_port(client: Member, server: Member) -> None:
     wait_for("the port is open again", partial(expect_addresses, client, server))
 
 
+def expect_refusal_after_crash(client: Member, server: Member) -> None:
+    """A pool reconnects as soon as its session ends."""
+    [address] = client.resolve(server.name)
+    with new_socket(client.host) as session, new_socket(client.host) as reconnect:
+        server.keeps_next = True
+        session.connect((address, PORT))
+        session.recv(999)
+        expect(not select([session], [], [], QUIET_SECONDS)[0], "the session has ended early")
+        server.kept.pop().close()
+        server.tcp.shutdown(socket.SHUT_RD)
+        expect(not session.recv(1), "the session continues")
+        code = reconnect.connect_ex((address, PORT))
+        expect(code == errno.ECONNREFUSED, f"connect() after the crash returns {code}")
+    server.listen()
+    wait_for("the port is open again", partial(expect_addresses, client, server))
+
+
 def expect_only_member_awaited(client: Member, server: Member, other: Member) -> None:
     """The other host loses its name, so the service stays healthy and lists no member."""
     cluster = server.cluster
@@ -160,6 +185,7 @@ def test() -> None:
     expect(client.resolve(SERVICE) == each, f"the service has {client.resolve(SERVICE)}")
     for server in members[1:3]:
         expect_closed_port(client, server)
+        expect_refusal_after_crash(client, server)
         expect_no_failover(client, server)
         send = server.cluster.processes[server.index].send_signal
         expect_silence(client, server, partial(send, SIGSTOP), partial(send, SIGCONT))

@@ -52,8 +52,10 @@ pub(crate) struct AppConnector {
     /// Pooled HTTP connections.
     pool: AppConnectionPool<AppPoolKey>,
     pub(crate) closed_ports: ClosedApplicationPorts,
-    /// When a caller in the mesh last needed a new connection.
-    pub(crate) last_dial: watch::Sender<Option<Instant>>,
+    /// Whether clients are told about those. They can name only pods and members.
+    pub(crate) reports_closed_ports: bool,
+    /// When a connection for the mesh last began, or a long one ended.
+    pub(crate) last_connection_change: watch::Sender<Option<Instant>>,
 }
 
 /// Why there is no connection to the application.
@@ -87,7 +89,8 @@ impl AppConnector {
             backends: Arc::default(),
             pool: AppConnectionPool::default(),
             closed_ports: ClosedApplicationPorts::default(),
-            last_dial: watch::Sender::default(),
+            reports_closed_ports: config.instance.is_some() || config.member.is_some(),
+            last_connection_change: watch::Sender::default(),
         };
         app.set_served(config, &config.serve);
         app
@@ -142,6 +145,11 @@ impl AppConnector {
         let servers = self.backend(service, port);
         let servers = servers.unwrap_or_else(|| OutsideServers::new(vec![server]).into());
         Self::dial(&AppUpstream::at_own(server), servers.connect(server), limit).await
+    }
+
+    /// Makes the health checks watch the listeners closely for a while.
+    pub(super) fn record_connection_change(&self) {
+        self.last_connection_change.send_replace(Some(Instant::now()));
     }
 
     /// Notified when the application refuses a connection for TCP `port` of `service`; `None` if
@@ -245,7 +253,7 @@ impl AppConnector {
         sources: &[IpAddr],
         limit: Duration,
     ) -> Result<TcpStream, AppConnectError> {
-        self.last_dial.send_replace(Some(Instant::now()));
+        self.record_connection_change();
         let upstream = self.served(service, PortKey::tcp(port))?;
         Self::dial(&upstream, upstream.connect(&self.client_source, sources), limit).await
     }

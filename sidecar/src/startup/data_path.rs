@@ -179,7 +179,7 @@ impl DataPathBuilder<'_> {
     }
 
     fn exchange_closed_ports(&self, app: &AppConnector) {
-        if self.config.instance.is_some() || self.config.member.is_some() {
+        if app.reports_closed_ports {
             let report = app.closed_ports.clone().report(self.control.clone());
             let report = self.tasks.token().run_until_cancelled_owned(report);
             self.tasks.spawn("own closed ports", report.map(drop));
