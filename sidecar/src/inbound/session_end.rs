@@ -6,7 +6,7 @@ use super::application::AppConnector;
 use crate::host_ports::{is_observable, sock_diag::finds_listener};
 use crate::wake_filter::poll_when_woken;
 use causeway_wire::data::StreamHeader;
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::time::{Duration, Instant};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
@@ -29,10 +29,10 @@ pub(super) async fn end_after_port_report<F: Future>(
     if app.reports_closed_ports {
         let began = Instant::now();
         // this interest includes a FIN and a reset, but no data
-        let closed = pin!(tcp.ready(Interest::PRIORITY));
+        let mut closed = Box::pin(tcp.ready(Interest::PRIORITY));
         tokio::select! {
             biased;
-            _ = poll_when_woken(closed) => {}
+            _ = poll_when_woken(closed.as_mut()) => {}
             end = &mut relay => return end,
         }
         if began.elapsed() >= MIN_SESSION {
