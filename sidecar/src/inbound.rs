@@ -358,7 +358,7 @@ async fn serve_connection(
     let ended = {
         let revoked = pin!(wait_revoked(&call));
         let idle = inbound.limits.idle_timeout.get();
-        let relay = pin!(relay_connection(&tcp, stream, prelude, would_refuse, access, peer, idle));
+        let relay = || relay_connection(&tcp, stream, prelude, would_refuse, access, peer, idle);
         tokio::select! {
             biased;
             refused = poll_when_woken(revoked) => Err(refused),

@@ -6,7 +6,7 @@ use super::application::AppConnector;
 use crate::host_ports::{is_observable, sock_diag::finds_listener};
 use crate::wake_filter::poll_when_woken;
 use causeway_wire::data::StreamHeader;
-use std::pin::Pin;
+use std::pin::pin;
 use std::time::{Duration, Instant};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
@@ -24,8 +24,10 @@ pub(super) async fn end_after_port_report<F: Future>(
     app: &AppConnector,
     header: &StreamHeader,
     tcp: &TcpStream,
-    mut relay: Pin<&mut F>,
+    relay: impl FnOnce() -> F,
 ) -> F::Output {
+    // created here, because a future that is passed in takes its space twice
+    let mut relay = pin!(relay());
     if app.reports_closed_ports {
         let began = Instant::now();
         // this interest includes a FIN and a reset, but no data
