@@ -28,17 +28,18 @@ const BULK_READ_BYTES: usize = 2 << 10;
 static BULK_USED_UNTIL: Mutex<Option<Instant>> = Mutex::new(None);
 static SHORT_USED_UNTIL: Mutex<Option<Instant>> = Mutex::new(None);
 
-static SLOWDOWN: Mutex<ReadSlowdown> = Mutex::new(ReadSlowdown { excess: 0, steady_bytes: 0 });
+static SLOWDOWN: Mutex<ReadRateController> =
+    Mutex::new(ReadRateController { excess: 0, steady_bytes: 0 });
 
 /// Keeps reads slow only while they make the memory grow. Full sockets stay full at any rate.
-struct ReadSlowdown {
+struct ReadRateController {
     /// The highest recent excess, in percent of the limit.
     excess: u64,
     /// What has been read since it last rose.
     steady_bytes: u64,
 }
 
-impl ReadSlowdown {
+impl ReadRateController {
     /// Returns how often the rate is halved for this read.
     fn record_read(&mut self, bytes: u64, excess: u64, limit: u64) -> u64 {
         self.steady_bytes = if excess > self.excess { 0 } else { self.steady_bytes + bytes };
@@ -110,7 +111,7 @@ mod tests {
 
     #[test]
     fn the_rate_recovers_until_the_memory_grows_again() {
-        let mut slowdown = ReadSlowdown { excess: 0, steady_bytes: 0 };
+        let mut slowdown = ReadRateController { excess: 0, steady_bytes: 0 };
         let halvings = [4, 4, 3, 4, 4, 5, 1, 3].map(|excess| slowdown.record_read(2, excess, 100));
         assert_eq!(halvings, [4, 3, 1, 1, 0, 5, 0, 3]);
     }

@@ -14,12 +14,12 @@ const EVICTED_DIVISOR: usize = 10;
 
 /// The accepted flows of one direction.
 #[derive(Debug, Default)]
-pub(super) struct FlowEvictor {
+pub(super) struct IdleUdpFlowEvictor {
     flows: Vec<Weak<FlowSink>>,
     searched_at: Option<Instant>,
 }
 
-impl FlowEvictor {
+impl IdleUdpFlowEvictor {
     pub(super) fn add(&mut self, flow: &Arc<FlowSink>) {
         if self.flows.len() == self.flows.capacity() {
             self.flows.retain(|flow| flow.strong_count() > 0);

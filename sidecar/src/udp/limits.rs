@@ -1,6 +1,6 @@
 //! Limits on the UDP flows of one direction.
 
-use super::eviction::FlowEvictor;
+use super::eviction::IdleUdpFlowEvictor;
 use super::outbox::OutboxBudget;
 use super::sink::FlowSink;
 use crate::config::SidecarLimits;
@@ -24,7 +24,7 @@ pub(crate) struct FlowLimits {
     permits: Arc<Semaphore>,
     spare_permits: usize,
     descriptors: DescriptorBudget,
-    evictor: Arc<Mutex<FlowEvictor>>,
+    evictor: Arc<Mutex<IdleUdpFlowEvictor>>,
     /// Memory budget for queued payloads.
     pub(crate) budget: OutboxBudget,
     /// The idle timeout.

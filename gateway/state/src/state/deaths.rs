@@ -13,7 +13,7 @@ pub(super) use observer::check_continuously;
 use causeway_model::{MAX_MEMBERS, ServiceName, WorkloadId};
 use causeway_presence::WorkloadRow;
 use causeway_wire::view::MAX_SILENT_WAIT;
-use silent_services::{LastEndpointState, SilentServices};
+use silent_services::{LastKnownEndpointHealth, LeaseExpiredEndpointIndex};
 use std::collections::{BTreeSet, HashMap};
 use std::hash::{BuildHasher, RandomState};
 use std::net::{IpAddr, SocketAddr};
@@ -63,7 +63,7 @@ struct TrackedWorkload {
     is_deregistered: bool,
     is_dead: bool,
     /// While it is absent, they count in [`DeathTracker::silent`].
-    services: Box<[LastEndpointState]>,
+    services: Box<[LastKnownEndpointHealth]>,
     /// From the time of its lease. NAT or a firewall may refuse datagrams for an open port.
     observed: LivenessCheck,
     /// Hashes of its identity and of its key, each with its own IP address.
@@ -82,7 +82,7 @@ pub(super) struct DeathTracker {
     holders: HashMap<u64, WorkloadId>,
     /// Addresses that refuse datagrams for a live workload. They do not answer every check.
     refusing_hosts: HashMap<IpAddr, WorkloadId>,
-    silent: SilentServices,
+    silent: LeaseExpiredEndpointIndex,
     hasher: RandomState,
     schedule: BTreeSet<(Instant, WorkloadId)>,
 }
@@ -121,7 +121,7 @@ impl DeathTracker {
             tracked.is_dead = false;
             self.silent.remove(row.workload, &tracked.services);
         }
-        tracked.services = LastEndpointState::all_of(row);
+        tracked.services = LastKnownEndpointHealth::all_of(row);
         self.check_at(now, row.workload);
     }
 
@@ -159,7 +159,7 @@ impl DeathTracker {
 
     /// Stops waiting for `workload` if it is dead or has been silent for long. Then returns its
     /// services.
-    fn end_wait(&mut self, now: Instant, workload: WorkloadId) -> Vec<LastEndpointState> {
+    fn end_wait(&mut self, now: Instant, workload: WorkloadId) -> Vec<LastKnownEndpointHealth> {
         let Some(tracked) = self.workloads.get_mut(&workload) else { return Vec::new() };
         if tracked.is_present || !tracked.is_dead && now < tracked.since + MAX_SILENT_WAIT {
             return Vec::new();

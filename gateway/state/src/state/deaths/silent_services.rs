@@ -6,13 +6,13 @@ use std::collections::{BTreeSet, HashMap};
 
 /// What a workload was for one service while it had a lease.
 #[derive(Debug)]
-pub(super) struct LastEndpointState {
+pub(super) struct LastKnownEndpointHealth {
     pub(super) service: ServiceName,
     is_healthy: bool,
     pub(super) is_named_host: bool,
 }
 
-impl LastEndpointState {
+impl LastKnownEndpointHealth {
     pub(super) fn all_of(row: &WorkloadRow) -> Box<[Self]> {
         let states = row.services.iter().map(|served| Self {
             service: served.name.clone(),
@@ -25,21 +25,21 @@ impl LastEndpointState {
 
 /// The silent endpoints of one service.
 #[derive(Debug, Default)]
-pub(super) struct SilentEndpointSet {
+pub(super) struct LeaseExpiredEndpoints {
     pub(super) all: BTreeSet<WorkloadId>,
     pub(super) healthy_count: usize,
     pub(super) named_host_count: usize,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct SilentServices(HashMap<ServiceName, SilentEndpointSet>);
+pub(super) struct LeaseExpiredEndpointIndex(HashMap<ServiceName, LeaseExpiredEndpoints>);
 
-impl SilentServices {
-    pub(super) fn of(&self, service: &ServiceName) -> Option<&SilentEndpointSet> {
+impl LeaseExpiredEndpointIndex {
+    pub(super) fn of(&self, service: &ServiceName) -> Option<&LeaseExpiredEndpoints> {
         self.0.get(service)
     }
 
-    pub(super) fn add(&mut self, workload: WorkloadId, states: &[LastEndpointState]) {
+    pub(super) fn add(&mut self, workload: WorkloadId, states: &[LastKnownEndpointHealth]) {
         for state in states {
             let silent = self.0.entry(state.service.clone()).or_default();
             if silent.all.insert(workload) {
@@ -50,7 +50,7 @@ impl SilentServices {
     }
 
     /// Takes the `states` that were added.
-    pub(super) fn remove(&mut self, workload: WorkloadId, states: &[LastEndpointState]) {
+    pub(super) fn remove(&mut self, workload: WorkloadId, states: &[LastKnownEndpointHealth]) {
         for state in states {
             let Some(silent) = self.0.get_mut(&state.service) else { continue };
             if silent.all.remove(&workload) {
