@@ -93,6 +93,9 @@ pub struct OfferDnsListing {
     pub silent_endpoints: Vec<WorkloadId>,
     /// The linked cluster does not respond. Unlike [`Offer::stale_for`], this ends once it does.
     pub is_unreachable: bool,
+    /// The client's network policies allow no call, not even to a member of an earlier listing.
+    /// Members stay listed, because they may still call this client.
+    pub is_denied: bool,
 }
 
 impl OfferDnsListing {

@@ -71,9 +71,13 @@ fn may_be_silent(instance: Option<WorkloadId>, offer: &Offer) -> bool {
 
 fn only(member: &MemberView, offer: &Offer) -> Offer {
     let mut endpoint = member.endpoint.clone();
-    // the client has chosen it, whatever its health
-    if let Some(endpoint) = endpoint.as_mut().filter(|one| one.health == Health::Unhealthy) {
-        endpoint.health = Health::Healthy;
+    if let Some(endpoint) = &mut endpoint {
+        if offer.listing.is_denied {
+            endpoint.health = Health::Draining;
+        } else if endpoint.health == Health::Unhealthy {
+            // the client has chosen it, whatever its health
+            endpoint.health = Health::Healthy;
+        }
     }
     Offer {
         cluster: offer.cluster.clone(),
@@ -140,6 +144,35 @@ mod tests {
                 );
             }
         }
+    }
+
+    #[test]
+    fn a_denial_applies_to_a_member_that_only_an_earlier_listing_had() {
+        let mut view = view("db.shop", &["80"]);
+        let cluster = view.offers[0].cluster.clone();
+        let member = MemberView {
+            closed_ports: Vec::new(),
+            host: "db-0".parse().unwrap(),
+            is_pod: true,
+            is_published: true,
+            endpoint: Some(EndpointView {
+                instance: WorkloadId(1),
+                cid: Cid::service(cluster.id, ServiceHandle(1), 1),
+                locality: cluster.locality,
+                weight: 1,
+                health: Health::Healthy,
+            }),
+        };
+        let name = name_in(&view.offers[0], &member);
+        let mut filter = MemberFilter::new(VipName::member(view.name.clone(), &name));
+        view.offers[0].listing.members.push(member);
+        filter.apply(&view);
+        let health = [false, true, false].map(|is_denied| {
+            view.offers[0].listing =
+                OfferDnsListing { is_pending: true, is_denied, ..OfferDnsListing::default() };
+            filter.apply(&view).unwrap().offers[0].endpoints[0].health
+        });
+        assert_eq!(health, [Health::Healthy, Health::Draining, Health::Healthy]);
     }
 
     #[test]

@@ -69,6 +69,7 @@ pub(crate) fn messages() -> Examples<LinkMessage> {
                     has_inventory: true,
                     silent_endpoints: vec![causeway_model::WorkloadId(9)],
                     is_unreachable: false,
+                    is_denied: false,
                     addressing: causeway_model::ServiceAddressing::Headless,
                     named_ports: vec![("pg".parse().unwrap(), causeway_model::PortKey::tcp(5432))],
                     members: vec![MemberView {

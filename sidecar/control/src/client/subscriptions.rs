@@ -372,7 +372,7 @@ impl ServiceReports {
     }
 
     /// The best offer of `cluster`; the latest wins ties. A lost gateway's offer is used only if no
-    /// live one has a healthy endpoint.
+    /// live one has a healthy endpoint, and no policy is the reason.
     fn best(&self, cluster: ClusterId) -> Option<&Offer> {
         let best = |lost: bool| {
             let reports = self.reports.iter().filter(|report| report.lost == lost);
@@ -385,6 +385,7 @@ impl ServiceReports {
         let live = best(false);
         let lost = best(true);
         match (live, lost) {
+            (Some(live), _) if live.listing.is_denied => Some(live),
             (Some(live), Some(lost)) if live.healthy == 0 && lost.healthy > 0 => Some(lost),
             (live, lost) => live.or(lost),
         }

@@ -145,10 +145,7 @@ impl<'a> PlatformRules<'a> {
                 offer.healthy = 0;
                 offer.has_silent = false;
                 offer.endpoints.clear();
-                // Members stay listed, because they may still call this client.
-                for endpoint in offer.listing.members.iter_mut().flat_map(|one| &mut one.endpoint) {
-                    endpoint.health = Health::Draining;
-                }
+                offer.listing.is_denied = true;
             } else {
                 offer.ports = PortSet::try_from(open).unwrap_or_default();
             }
