@@ -75,6 +75,18 @@ fn a_lost_gateways_report_is_replaced_by_a_live_one() {
 }
 
 #[test]
+fn a_lost_gateways_report_does_not_outlast_a_denial() {
+    let mut all = ServiceReports::default();
+    let now = Instant::now();
+    all.insert(A, report(3), now);
+    all.remove_gateway(A);
+    let mut denied = view("pay.shop", 0);
+    denied.offers[0].listing.is_denied = true;
+    all.insert(B, Arc::new(denied), now);
+    assert_eq!(healthy(&all), Some(0));
+}
+
+#[test]
 fn cached_data_is_replaced_by_the_first_report() {
     let mut all = ServiceReports::from_cache(report(3));
     assert_eq!(healthy(&all), Some(3));
