@@ -127,6 +127,8 @@ pub(crate) struct PeerConnection {
     recovered_at: Mutex<Option<Instant>>,
     /// The last stream could not be opened because of the stream limit.
     at_stream_limit: AtomicBool,
+    /// Its dial has timed out without the reply to the hello. It stays suspect until that arrives.
+    pub(crate) lacks_hello_reply: AtomicBool,
     /// Another connection to the instance has replaced this one.
     superseded: AtomicBool,
     /// Wakes the idle check when the connection is superseded.
@@ -215,6 +217,7 @@ impl PeerConnection {
             suspect: watch::Sender::new(false),
             recovered_at: Mutex::new(None),
             at_stream_limit: AtomicBool::new(false),
+            lacks_hello_reply: AtomicBool::new(false),
             superseded: AtomicBool::new(false),
             wake: Notify::new(),
         }

@@ -74,7 +74,7 @@ class Cluster:
         self._start(
             APPLICATION,
             f"""sidecar --zone z1 --token-file {self._token(f"--service {port}")}
-            --serve {port}=127.0.0.1:{traffic.SERVER_PORT}""",
+            --state-dir /run/{self.client} --serve {port}=127.0.0.1:{traffic.SERVER_PORT}""",
         )
         self.command(f"export app-{self.name}.test")
 

@@ -15,6 +15,7 @@ import denials
 import federation
 import generated
 import members
+import outage_calls
 import path_choice
 import sharing
 import silence
@@ -23,7 +24,7 @@ from system import Failure, run
 
 TIMEOUT_SECONDS = 900
 SCENARIOS = path_choice.SCENARIOS | federation.SCENARIOS | sharing.SCENARIOS | denials.SCENARIOS
-SCENARIOS |= stalled.SCENARIOS
+SCENARIOS |= stalled.SCENARIOS | outage_calls.SCENARIOS
 SCENARIOS["members"] = members.test
 SILENCE = "silence-"
 UNTIMED = ("stable", "denial")

@@ -14,12 +14,30 @@ use causeway_transport::{
 };
 use causeway_wire::CloseCode;
 use causeway_wire::data::{DataHello, EarlyHello};
+use causeway_wire::view::MAX_SILENT_WAIT;
+use std::convert::Infallible;
+use std::future::pending;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Semaphore;
+use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Lets a few handshakes outlast an outage. Their clients may have sent calls with their last
+/// flight, and cannot know whether those were delivered.
+static LATE_HANDSHAKES: Semaphore = Semaphore::const_new(32);
+
+async fn with_handshake_timeout<F: Future + Unpin>(mut handshake: F) -> Result<F::Output, Elapsed> {
+    let in_time = timeout(HANDSHAKE_TIMEOUT, &mut handshake).await;
+    if in_time.is_ok() {
+        return in_time;
+    }
+    let Ok(_permit) = LATE_HANDSHAKES.try_acquire() else { return in_time };
+    timeout(MAX_SILENT_WAIT, handshake).await
+}
 
 impl InboundProxy {
     /// Accepts peers until the endpoint is closed.
@@ -45,7 +63,7 @@ impl InboundProxy {
 
     async fn handle_peer(self: Arc<Self>, endpoint: &OverlayEndpoint, incoming: Incoming) {
         let (connection, resuming) =
-            match timeout(HANDSHAKE_TIMEOUT, self.handshake(incoming)).await {
+            match with_handshake_timeout(Box::pin(self.handshake(incoming))).await {
                 Ok(Ok(accepted)) => accepted,
                 Ok(Err(error)) => {
                     self.metrics.peer_refused(close_reason(&error));
@@ -108,6 +126,10 @@ impl InboundProxy {
                     %identity, reason = error.reason().as_str(), %error,
                     "hello exchange with a peer failed"
                 );
+                if error.reason() == ReasonCode::HelloTimeout {
+                    // it tells the client that its early calls were not delivered
+                    tokio::spawn(endpoint.clone().repeat_close(connection));
+                }
             }
         }
     }
@@ -169,6 +191,7 @@ impl InboundProxy {
             tokio::select! {
                 end = peer.supervise(&self.membership, endpoint, direct, None, meter) => end,
                 never = peer.probe_silent_client(self.transport.keep_alive) => match never {},
+                never = self.delay_exit_while_silent(peer) => match never {},
             }
         });
         let end = tokio::select! {
@@ -181,5 +204,18 @@ impl InboundProxy {
             %peer, reason = peer.reason(&end).as_str(), cause = close_reason_text(&end),
             "a peer disconnected"
         );
+    }
+
+    /// Keeps a replaced process running while `peer` is silent. It may have sent calls that it can
+    /// only repeat at the successor if they are refused here.
+    async fn delay_exit_while_silent(&self, peer: &PeerConnection) -> Infallible {
+        self.drain.started().await;
+        let guard = self.drain.guard();
+        tokio::select! {
+            () = peer.wait_client_response() => {}
+            () = self.drain.grace_period_started() => {}
+        }
+        drop(guard);
+        pending().await
     }
 }

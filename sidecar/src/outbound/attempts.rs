@@ -150,7 +150,10 @@ pub(super) fn is_unreachable(failure: &OutboundError) -> bool {
         failure,
         OutboundError::Timeout { .. }
             | OutboundError::Unresponsive { .. }
-            | OutboundError::Connection { reason: ReasonCode::TimedOut, .. }
+            | OutboundError::Connection {
+                reason: ReasonCode::TimedOut | ReasonCode::HelloTimeout,
+                ..
+            }
     )
 }
 

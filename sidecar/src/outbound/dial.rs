@@ -7,7 +7,7 @@ use super::candidates::OfferCandidate;
 use super::error::OutboundError;
 use super::sessions::{ResumableSession, ResumableSessions};
 use crate::metrics::SidecarMetrics;
-use crate::peer::hello::DataHelloError;
+use crate::peer::hello::{DataHelloError, HelloDetails, PendingReply};
 use crate::peer::{
     LocalClose, MeshMembership, PeerConnection, PeerTarget, SpareWindows, TrustGuard, hello,
     valid_until,
@@ -23,15 +23,17 @@ use causeway_wire::data::{DataHello, EarlyDataPolicy, EarlyHello};
 use causeway_wire::{CloseCode, alpn};
 use rustls::ClientConfig;
 use std::fmt;
-use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant, SystemTime};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 /// Handshake timeout when a gateway picks the endpoint; longer than any WAN handshake.
 const FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The least time before a resumed connection without a handshake is suspect.
 const MIN_RESUME_TIMEOUT: Duration = Duration::from_millis(500);
+/// The same for a connection in early use without a reply to its hello.
+const MIN_REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The target to dial and the identities to accept there.
 #[derive(Clone, Debug)]
@@ -116,7 +118,8 @@ impl PeerConnector {
     /// Connects and returns the peer and its hello. `max_time` further limits the handshake.
     ///
     /// # Errors
-    /// The handshake, hello or identity check failed. Any connection is closed.
+    /// The handshake, hello or identity check failed. Any connection is closed, unless `on_early`
+    /// has received it.
     pub(super) async fn connect(
         &self,
         dial: &DialPlan,
@@ -207,9 +210,9 @@ impl PeerConnector {
         let trust_guard = self.membership.trust.watch(&connection).map_err(refused)?;
         let failed = |error| hello_error(dial, trust_guard.local_close(), &error);
         let initiated = hello::initiate(&connection, &self.membership, dial.target.cluster());
-        let mut stream = initiated.await.map_err(failed)?;
+        let stream = initiated.await.map_err(failed)?;
         let is_remote = dial.target.cluster() != self.membership.cluster;
-        let mut reply = pin!(hello::receive_reply(&connection, &mut stream, self.timeout));
+        let mut reply = hello::receive_reply(connection.clone(), stream);
         let (early, (first, details)) = tokio::select! {
             biased;
             Some((early, details)) = hello::receive_early(&connection),
@@ -225,8 +228,7 @@ impl PeerConnector {
         peer.set_details(details);
         let Some(early_data) = early else { return Ok((peer, first)) };
         on_early(&peer, EarlyUse::Unsafe);
-        let (hello, details) =
-            reply.await.map_err(|error| hello_error(dial, peer.local_close(), &error))?;
+        let (hello, details) = self.finish_early(dial, &peer, reply).await?;
         peer.set_details(details.clone());
         if early_data != EarlyDataPolicy::Off {
             self.sessions.insert(ResumableSession {
@@ -283,7 +285,7 @@ impl PeerConnector {
         );
         peer.set_details(session.details.clone());
         let failed = |error| hello_error(dial, peer.local_close(), &error);
-        let mut stream =
+        let stream =
             hello::initiate(&connection, &self.membership, known.cluster).await.map_err(failed)?;
         on_early(
             &peer,
@@ -301,10 +303,45 @@ impl PeerConnector {
         }
         self.metrics.proxy.peers_resumed.inc();
         on_early(&peer, EarlyUse::Unsafe);
-        let (hello, _) =
-            hello::receive_reply(&connection, &mut stream, self.timeout).await.map_err(failed)?;
+        let reply = hello::receive_reply(connection, stream);
+        let (hello, _) = self.finish_early(dial, &peer, reply).await?;
         self.sessions.insert(session);
         Ok((peer, hello))
+    }
+
+    /// Waits for the `reply` on a connection that streams may already use. After a timeout, the
+    /// connection stays open for them, because the server may have delivered their data.
+    async fn finish_early(
+        &self,
+        dial: &DialPlan,
+        peer: &Arc<PeerConnection>,
+        mut reply: PendingReply,
+    ) -> Result<(DataHello, HelloDetails), OutboundError> {
+        let expected = (peer.connection.rtt() * 4).max(MIN_REPLY_TIMEOUT);
+        let limit = self.timeout.max(expected);
+        let overdue = async {
+            sleep(expected).await;
+            tracing::debug!("the reply to the hello is overdue");
+            peer.set_suspect(true);
+            sleep(limit - expected).await;
+        };
+        tokio::select! {
+            biased;
+            reply = &mut reply => {
+                peer.set_suspect(false);
+                reply.map_err(|error| hello_error(dial, peer.local_close(), &error))
+            }
+            () = overdue => {
+                let text = DataHelloError::Timeout(limit).to_string();
+                if peer.streams() == 0 {
+                    close(&peer.connection, CloseCode::HelloTimeout, &text);
+                } else {
+                    peer.lacks_hello_reply.store(true, Relaxed);
+                    tokio::spawn(receive_late_reply(Arc::clone(peer), reply));
+                }
+                Err(connection_error(dial, ReasonCode::HelloTimeout, text))
+            }
+        }
     }
 
     /// Returns whether the server accepted the early data. The connection is suspect while the
@@ -376,6 +413,13 @@ impl PeerConnector {
 
 fn connection_error(dial: &DialPlan, reason: ReasonCode, text: String) -> OutboundError {
     OutboundError::Connection { endpoint: dial.to_string(), reason, text }
+}
+
+async fn receive_late_reply(peer: Arc<PeerConnection>, reply: PendingReply) {
+    match reply.await {
+        Ok(_) => peer.lacks_hello_reply.store(false, Relaxed),
+        Err(error) => tracing::debug!(%error, "the late reply to the hello has not arrived"),
+    }
 }
 
 /// Waits up to `limit` for a handshake.

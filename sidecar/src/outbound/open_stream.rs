@@ -2,7 +2,9 @@
 //! awaits the peer's reply.
 
 use super::abandonment::PendingAttempt;
-use super::attempts::{AttemptRound, EndpointAttempt, FailedAttempts, ROUND_BACKOFF};
+use super::attempts::{
+    AttemptRound, EndpointAttempt, FailedAttempts, ROUND_BACKOFF, is_unreachable,
+};
 use super::candidates::CandidateSelector;
 use super::dial::EarlyUse;
 use super::endpoint_selection::{EndpointPicker, PeerAccess};
@@ -98,16 +100,15 @@ impl StreamConnector {
             if all_absent {
                 access.await_step(AwaitedStep::Local(failure.reason()));
                 let pause = ROUND_BACKOFF.delay_after(round);
-                if !self.picker.wait_for_next_round(route, pause, deadline).await {
-                    return Err(failure);
+                if self.picker.wait_for_next_round(route, pause, deadline).await {
+                    round += 1;
+                    continue;
                 }
-                round += 1;
-            } else if Box::pin(self.silent.wait_for_next_round(&failure, route, &mut permit)).await
-            {
-                deadline = self.wait_for_endpoints::<O>(route, access, &mut permit).await?;
-            } else {
+            }
+            if !Box::pin(self.silent.wait_for_next_round(&failure, route, &mut permit)).await {
                 return Err(failure);
             }
+            deadline = self.wait_for_endpoints::<O>(route, access, &mut permit).await?;
         }
     }
 
@@ -152,11 +153,12 @@ impl StreamConnector {
             // boxed, so that the state for opening is freed afterwards
             let opened = Box::pin(async {
                 let tried = &mut round.tried;
-                let dials = matches!(peer_access, PeerAccess::Dial(..));
+                let has_waited = matches!(peer_access, PeerAccess::Dial(..))
+                    || round.failure.as_ref().is_some_and(is_unreachable);
                 let peer = self
                     .connect(peer_access, opener.early_use(), &attempt, tried, route, access)
                     .await?;
-                if dials {
+                if has_waited {
                     self.silent.extend_deadline(&mut attempt);
                 }
                 let opened = self.open_stream(opener, &peer, &attempt, tried, route, access).await;

@@ -345,7 +345,13 @@ impl PeerPool {
                     );
                 }
                 self.lock().failed(key, old);
-                sender.send_replace(DialProgress::Ended(Err(failure)));
+                drop(receive_snapshot);
+                let before = sender.send_replace(DialProgress::Ended(Err(failure)));
+                if let DialProgress::Early(peer, _) = before
+                    && peer.connection.close_reason().is_none()
+                {
+                    Box::pin(self.supervise_or_close(&peer, &[], false)).await;
+                }
                 return;
             }
         };

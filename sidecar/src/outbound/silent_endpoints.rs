@@ -12,6 +12,7 @@ use crate::peer::{PeerConnection, PeerTarget, StreamPeer};
 use crate::routing::OutboundRoute;
 use causeway_balance::TrafficClass;
 use causeway_model::{Defaults, PortKey};
+use causeway_wire::CloseCode;
 use causeway_wire::view::{MAX_SILENT_WAIT, ServiceView};
 use futures_util::future::join_all;
 use std::sync::Arc;
@@ -110,10 +111,12 @@ impl SilentEndpoints {
             sleep(pause.mul_f64(1.0 + rand::random::<f64>())).await;
             return true;
         }
-        let is_silence =
-            is_unreachable(failure) || matches!(failure, OutboundError::NoGateway { .. });
+        let is_silence = is_unreachable(failure)
+            || matches!(failure, OutboundError::NoGateway { .. })
+            || is_view_outdated(failure, route);
         let may_return = is_silence
-            && (has_only_endpoint_changed(route)
+            && (crosses_link(route)
+                || has_only_endpoint_changed(route)
                 || self.peers(route).iter().any(|peer| peer.was_silent()));
         if !may_return || self.deadline(permit).is_none() {
             return false;
@@ -123,11 +126,10 @@ impl SilentEndpoints {
         true
     }
 
-    /// Gives an endpoint time to reply, if a silence has used up the timeout.
+    /// Starts the timeout again after a silence, at whose end all waiting calls arrive together.
     pub(super) fn extend_deadline(&self, attempt: &mut EndpointAttempt) {
         if self.is_enabled() {
-            let least = attempt.timeout.min(attempt.limit);
-            attempt.deadline = attempt.deadline.max(Instant::now() + least);
+            attempt.deadline = Instant::now() + attempt.limit;
         }
     }
 
@@ -157,7 +159,10 @@ impl SilentEndpoints {
             tokio::select! {
                 biased;
                 () = peer.wait_suspect(), if self.is_enabled() => peer.wait_recovered().await,
-                () = overdue => return,
+                // on a long path, a silence takes longer to detect than the timeout
+                () = overdue => if !self.is_enabled() || peer.responds().await {
+                    return;
+                },
             }
             deadline = Instant::now() + attempt.limit;
         }
@@ -221,6 +226,20 @@ fn has_only_silent(view: Option<&ServiceView>, port: PortKey) -> bool {
         view.offers.iter().any(|offer| offer.has_silent && offer.ports.protocol(port).is_some())
             && !has_endpoint(view, port)
     })
+}
+
+/// Whether a linked cluster offers the port. The link may be down before anyone has noticed.
+fn crosses_link(route: &OutboundRoute) -> bool {
+    let view = route.view.borrow();
+    let mut offers = view.iter().flat_map(|view| &view.offers);
+    offers.any(|offer| offer.handle.is_some() && offer.ports.protocol(route.port).is_some())
+}
+
+/// Whether a listed endpoint is draining. After a silence, its successor is listed a moment later.
+fn is_view_outdated(failure: &OutboundError, route: &OutboundRoute) -> bool {
+    let OutboundError::Refused { code, .. } = failure else { return false };
+    CloseCode::from_code(*code) == Some(CloseCode::Draining)
+        && route.view.borrow().as_ref().is_some_and(|view| has_endpoint(view, route.port))
 }
 
 /// Whether the last endpoint has lost its lease during this round, or has regained it.

@@ -17,8 +17,10 @@ use causeway_wire::data::{
     BackgroundServices, ClientLocality, CompressedServices, DataHello, DataMessage, EarlyHello,
     MAX_STREAM_HEADER, WorkloadDescription,
 };
+use causeway_wire::view::MAX_SILENT_WAIT;
 use causeway_wire::{CloseCode, Message};
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -100,18 +102,19 @@ pub(crate) async fn initiate(
     with_timeout(connection, MIN_CLIENT_TIMEOUT, exchange).await
 }
 
-/// Client side: waits at least `limit` for the server's hello. Closes the connection on error.
-pub(crate) async fn receive_reply(
-    connection: &Connection,
-    recv: &mut RecvStream,
-    limit: Duration,
-) -> Result<(DataHello, HelloDetails), DataHelloError> {
-    let reply = async {
-        let hello = receive_hello(recv).await?;
+/// The server's hello, while it is awaited.
+pub(crate) type PendingReply =
+    BoxFuture<'static, Result<(DataHello, HelloDetails), DataHelloError>>;
+
+/// Client side: waits for the server's hello, also through an outage. Closes the connection on
+/// error.
+pub(crate) fn receive_reply(connection: Connection, mut recv: RecvStream) -> PendingReply {
+    let reply = async move {
+        let hello = receive_hello(&mut recv).await?;
         // the registry says where a server runs
-        Ok((hello, HelloDetails { locality: None, ..receive_details(recv).await }))
+        Ok((hello, HelloDetails { locality: None, ..receive_details(&mut recv).await }))
     };
-    with_timeout(connection, limit, reply).await
+    Box::pin(async move { with_timeout(&connection, MAX_SILENT_WAIT, reply).await })
 }
 
 /// Client side: closes the connection when a server should have sent some hello.

@@ -6,6 +6,7 @@ use causeway_runtime::clock::next_tick;
 use causeway_transport::{Overlay, expedite_next_packet};
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
@@ -60,7 +61,8 @@ impl PeerConnection {
                 let mut liveness = self.liveness.lock();
                 liveness.update(stats.udp_rx.datagrams, now);
                 (
-                    liveness.is_suspect(now, rtt.usual(), keep_alive),
+                    liveness.is_suspect(now, rtt.usual(), keep_alive)
+                        || self.lacks_hello_reply.load(Relaxed),
                     liveness
                         .poll_keep_alive(now, if suspect { OUTAGE_KEEP_ALIVE } else { keep_alive }),
                 )
@@ -112,6 +114,21 @@ impl PeerConnection {
             if silence.max(before) > keep_alive {
                 self.send_outage_probe();
             }
+        }
+    }
+
+    /// The server's part: waits until the client responds, and has had time to recover if it was
+    /// silent.
+    pub(crate) async fn wait_client_response(&self) {
+        let received = self.received();
+        let mut probes = 0;
+        while self.received() == received {
+            self.send_outage_probe();
+            probes += 1;
+            sleep(LIVENESS_INTERVAL).await;
+        }
+        if probes > 1 {
+            sleep(RECOVERY_TIMEOUT).await;
         }
     }
 

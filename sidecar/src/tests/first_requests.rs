@@ -3,7 +3,8 @@
 
 use super::mesh::{RemotePair, SOON, application, ask, echo, remote_pair, until};
 use crate::peer::{PeerConnection, PeerTarget};
-use causeway_model::WorkloadId;
+use causeway_balance::TrafficClass;
+use causeway_model::{Defaults, WorkloadId};
 use causeway_transport::close;
 use causeway_wire::CloseCode;
 use std::sync::Arc;
@@ -79,6 +80,21 @@ async fn a_request_to_a_new_endpoint_waits_only_for_the_handshake() {
         pair.forwarder.block_replies(None);
         succeeds(&mut client, &mut server).await;
     }
+}
+
+#[tokio::test]
+async fn a_first_request_survives_an_outage_that_ends_its_dial() {
+    let (listener, addr) = application().await;
+    let pair = remote_pair(addr, [LAZY, ""]).await;
+    pair.client.defaults.send_replace(Defaults::V0_3);
+    pair.forwarder.block_replies_after_handshake(&pair.iad);
+    let mut client = send(&pair, POST).await;
+    let mut server = received(&listener, POST).await;
+    let target = PeerTarget::Endpoint(pair.phx.facts.id, WorkloadId(2));
+    until("the dial fails", || !pair.client.pool.has(target, TrafficClass::Small)).await;
+    pair.forwarder.block_replies(None);
+    succeeds(&mut client, &mut server).await;
+    until("the client closes the connection", || pair.server.trust().monitored() == 0).await;
 }
 
 #[tokio::test]

@@ -106,8 +106,8 @@ async fn the_hello_reply_raises_the_stream_limit() {
     // Both are in the same cluster, so they can use the same hello.
     let (said, heard) = tokio::join!(
         async {
-            let mut stream = hello::initiate(&client, member, member.cluster).await?;
-            hello::receive_reply(&client, &mut stream, SOON).await
+            let stream = hello::initiate(&client, member, member.cluster).await?;
+            timeout(SOON, hello::receive_reply(client.clone(), stream)).await.unwrap()
         },
         hello::respond(&server, &domain, member, room),
     );
