@@ -269,6 +269,13 @@ impl StreamConnector {
             // the next attempt replaces the connection
             tried.retain(|tried| *tried != attempt.target && Some(*tried) != access.endpoint());
         }
+        if let Err(error) = &result
+            && error.failure.reason() == ReasonCode::Draining
+            && let Some(peer) = sidecar
+        {
+            // the calls behind this one will be refused in time too, and can then be repeated
+            peer.readers.flow_control().on_acceptance(began.elapsed());
+        }
         if result.is_ok() {
             record_acceptance(access, peer, began);
         }

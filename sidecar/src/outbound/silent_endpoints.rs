@@ -11,8 +11,7 @@ use super::pool::PeerPool;
 use crate::peer::{PeerConnection, PeerTarget, StreamPeer};
 use crate::routing::OutboundRoute;
 use causeway_balance::TrafficClass;
-use causeway_model::{Defaults, PortKey};
-use causeway_wire::CloseCode;
+use causeway_model::{Defaults, PortKey, ReasonCode};
 use causeway_wire::view::{MAX_SILENT_WAIT, ServiceView};
 use futures_util::future::join_all;
 use std::sync::Arc;
@@ -113,7 +112,9 @@ impl SilentEndpoints {
         }
         let is_silence = is_unreachable(failure)
             || matches!(failure, OutboundError::NoGateway { .. })
-            || is_view_outdated(failure, route);
+            || is_view_outdated(failure, route)
+            // the endpoint has given up a handshake that the silence has delayed
+            || permit.is_some() && failure.reason() == ReasonCode::ClosedByPeer;
         let may_return = is_silence
             && (crosses_link(route)
                 || has_only_endpoint_changed(route)
@@ -237,8 +238,7 @@ fn crosses_link(route: &OutboundRoute) -> bool {
 
 /// Whether a listed endpoint is draining. After a silence, its successor is listed a moment later.
 fn is_view_outdated(failure: &OutboundError, route: &OutboundRoute) -> bool {
-    let OutboundError::Refused { code, .. } = failure else { return false };
-    CloseCode::from_code(*code) == Some(CloseCode::Draining)
+    failure.reason() == ReasonCode::Draining
         && route.view.borrow().as_ref().is_some_and(|view| has_endpoint(view, route.port))
 }
 
