@@ -149,10 +149,12 @@ impl SilentEndpoints {
     }
 
     /// Waits for the deadline of `attempt`, and while the call is in the peer's backlog. The
-    /// deadline starts again after each silence.
+    /// deadline starts again after each silence, and while the path delays the call.
     async fn wait_responsive(&self, peer: &PeerConnection, attempt: &EndpointAttempt) {
         let mut deadline = attempt.deadline;
+        let last_deadline = deadline + MAX_SILENT_WAIT;
         loop {
+            let lost_packets = peer.connection.stats().path.lost_packets;
             let overdue = async {
                 peer.readers.flow_control().wait_for_deadline(deadline).await;
                 wait_for_backlog(peer).await;
@@ -160,10 +162,12 @@ impl SilentEndpoints {
             tokio::select! {
                 biased;
                 () = peer.wait_suspect(), if self.is_enabled() => peer.wait_recovered().await,
-                // on a long path, a silence takes longer to detect than the timeout
-                () = overdue => if !self.is_enabled() || peer.responds().await {
-                    return;
-                },
+                () = overdue => {
+                    let may_wait = self.is_enabled() && deadline < last_deadline;
+                    if !may_wait || !is_delayed_by_path(peer, lost_packets).await {
+                        return;
+                    }
+                }
             }
             deadline = Instant::now() + attempt.limit;
         }
@@ -202,6 +206,12 @@ impl SilentEndpoints {
 pub(super) async fn wait_for_backlog(peer: &PeerConnection) {
     // the caller reports the timeout
     let _ = timeout(MAX_SILENT_WAIT, peer.readers.flow_control().wait_for_backlog()).await;
+}
+
+/// Whether the path to `peer` has lost more than `lost_packets`, or is silent without being suspect
+/// yet. A server that gets the call enforces its timeout itself.
+async fn is_delayed_by_path(peer: &PeerConnection, lost_packets: u64) -> bool {
+    peer.connection.stats().path.lost_packets > lost_packets || !peer.responds().await
 }
 
 /// Waits while `route` has no endpoint, and its former endpoint `peer` does not respond.
