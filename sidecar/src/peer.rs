@@ -8,7 +8,7 @@ mod keep_alive;
 mod liveness;
 mod local_ingress;
 mod membership;
-mod rtt_correction;
+mod recovery_probes;
 mod stalled_readers;
 mod stream_peer;
 mod target;

@@ -1,13 +1,13 @@
 //! Operations on an established connection: the peer's identity, exported keys, RTT and closing.
 
-use crate::congestion::CongestionHandle;
+use crate::congestion::{self, CongestionHandle};
 use crate::error::{ConnectError, PeerError};
 use causeway_model::SpiffeId;
 use causeway_wire::CloseCode;
 use quinn::Connection;
 use quinn::crypto::rustls::HandshakeData;
 use rustls::pki_types::CertificateDer;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The peer's certificate chain, leaf first, or `None` if it presented none.
 pub fn peer_chain(connection: &Connection) -> Option<Vec<CertificateDer<'static>>> {
@@ -62,6 +62,11 @@ pub fn close(connection: &Connection, code: CloseCode, message: &str) {
 /// Lets the next packet exceed the congestion window, which an outage has filled with lost ones.
 pub fn expedite_next_packet(connection: &Connection) {
     CongestionHandle::of(connection).set_urgent();
+}
+
+/// When the newest packet that the peer has acknowledged was sent.
+pub fn last_acked(connection: &Connection) -> Option<Instant> {
+    congestion::last_acked(connection)
 }
 
 /// The congestion window in bytes. quinn's statistics also include what may exceed it for a moment.

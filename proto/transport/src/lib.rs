@@ -40,8 +40,8 @@ pub use close_reason::{
     is_refused_handshake, is_revoked_close, tls_refusal,
 };
 pub use connection::{
-    alpn, close, congestion_window, expedite_next_packet, exporter, peer_chain, peer_identity,
-    unloaded_rtt,
+    alpn, close, congestion_window, expedite_next_packet, exporter, last_acked, peer_chain,
+    peer_identity, unloaded_rtt,
 };
 pub use endpoint::{BootstrapEndpoint, ConnectionKind, OverlayDestination, OverlayEndpoint};
 pub use error::{ConnectError, FrameError, PeerError};

@@ -1,9 +1,9 @@
 //! The keep-alives of a peer connection, which notice silence and its end.
 
 use super::PeerConnection;
-use super::rtt_correction::RttCorrection;
+use super::recovery_probes::RecoveryProbes;
 use causeway_runtime::clock::next_tick;
-use causeway_transport::{Overlay, expedite_next_packet};
+use causeway_transport::{Overlay, expedite_next_packet, last_acked};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -33,11 +33,11 @@ impl PeerConnection {
     ) -> Infallible {
         let mut active = self.active.subscribe();
         let mut gateways = overlay.any_alive();
-        let mut rtt = RttCorrection::default();
-        let mut is_correcting = rtt.poll_probe(self.connection.rtt());
+        let mut recovery = RecoveryProbes::default();
+        let mut is_recovering = self.poll_recovery(&mut recovery);
         loop {
             let suspect = self.is_suspect();
-            let is_urgent = suspect || is_correcting;
+            let is_urgent = suspect || is_recovering;
             if !is_urgent && !*active.borrow_and_update() && !self.liveness.lock().is_awaiting_ack()
             {
                 let received = self.received();
@@ -56,18 +56,22 @@ impl PeerConnection {
             sleep(if is_urgent { SUSPECT_LIVENESS_INTERVAL } else { LIVENESS_INTERVAL }).await;
             let stats = self.connection.stats();
             let now = Instant::now();
-            is_correcting = !suspect && rtt.poll_probe(stats.path.rtt);
+            is_recovering = !suspect && self.poll_recovery(&mut recovery);
             let (now_suspect, is_due) = {
                 let mut liveness = self.liveness.lock();
                 liveness.update(stats.udp_rx.datagrams, now);
                 (
-                    liveness.is_suspect(now, rtt.usual(), keep_alive)
+                    liveness.is_suspect(now, recovery.usual_rtt(), keep_alive)
                         || self.lacks_hello_reply.load(Relaxed),
                     liveness
                         .poll_keep_alive(now, if suspect { OUTAGE_KEEP_ALIVE } else { keep_alive }),
                 )
             };
-            if is_correcting || suspect && (is_due || !now_suspect) {
+            if suspect && !now_suspect {
+                recovery.on_silence_ended(now);
+                is_recovering = true;
+            }
+            if is_recovering || suspect && is_due {
                 self.send_outage_probe();
             } else if is_due {
                 self.send_keep_alive();
@@ -91,30 +95,43 @@ impl PeerConnection {
         self.send_keep_alive();
     }
 
+    fn poll_recovery(&self, recovery: &mut RecoveryProbes) -> bool {
+        recovery.poll_probe(self.connection.rtt(), || last_acked(&self.connection))
+    }
+
     /// The server's part: sends keep-alives while those of a client with streams are missing, and
-    /// once more when they return.
+    /// until the connection has recovered from that.
     pub(crate) async fn probe_silent_client(&self, keep_alive: Duration) -> Infallible {
         let mut active = self.active.subscribe();
         let mut silence = Duration::ZERO;
-        let mut rtt = RttCorrection::default();
+        let mut recovery = RecoveryProbes::default();
         loop {
-            while rtt.poll_probe(self.connection.rtt()) {
+            while self.poll_recovery(&mut recovery) {
                 self.send_outage_probe();
                 sleep(SUSPECT_LIVENESS_INTERVAL).await;
             }
             // cannot fail: `self` owns the sender
             let _ = active.wait_for(|active| *active).await;
             let received = self.received();
-            next_tick(OUTAGE_KEEP_ALIVE).await;
-            let before = silence;
-            silence += OUTAGE_KEEP_ALIVE;
-            if self.received() != received {
-                silence = Duration::ZERO;
+            if silence <= keep_alive {
+                next_tick(OUTAGE_KEEP_ALIVE).await;
+            } else if self.responds_to_outage_probe().await {
+                recovery.on_silence_ended(Instant::now());
             }
-            if silence.max(before) > keep_alive {
-                self.send_outage_probe();
-            }
+            let is_silent = self.received() == received;
+            silence = if is_silent { silence + OUTAGE_KEEP_ALIVE } else { Duration::ZERO };
         }
+    }
+
+    /// Sends a probe, and returns whether anything arrives before the next one is due.
+    async fn responds_to_outage_probe(&self) -> bool {
+        let received = self.received();
+        let next_probe = Instant::now() + OUTAGE_KEEP_ALIVE;
+        self.send_outage_probe();
+        while self.received() == received && Instant::now() < next_probe {
+            sleep(SUSPECT_LIVENESS_INTERVAL).await;
+        }
+        self.received() != received
     }
 
     /// The server's part: waits until the client responds, and has had time to recover if it was
