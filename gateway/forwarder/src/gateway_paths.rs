@@ -6,7 +6,7 @@ use super::size_check::SizeCheck;
 use super::source::{ProbeArrival, ReturnPathRole, SourceClass};
 use super::tunnels::TunnelTable;
 use causeway_model::{ClusterId, NodeId};
-use causeway_paths::{LinkPathId, LinkPathRoute, SentCounts};
+use causeway_paths::{CONGESTED_PROBE_INTERVAL, LinkPathId, LinkPathRoute, SentCounts};
 use causeway_transport::forward::ForwardSocket;
 use causeway_transport::path_liveness::PathState;
 use causeway_transport::tunnel::is_tunnel_addr;
@@ -56,11 +56,18 @@ pub(super) struct PortPath {
     pub chosen: AtomicBool,
     /// Whether it is probed as if it had traffic.
     pub watched: AtomicBool,
+    /// Whether it gets fewer probes, because they would wait in a queue.
+    pub congested: AtomicBool,
     /// Whether its thread must be woken to notice a packet.
     pub sleeping: AtomicBool,
 }
 
 impl PortPath {
+    /// The shortest time between two probes.
+    pub(super) fn min_probe_interval(&self) -> Duration {
+        if self.congested.load(Relaxed) { CONGESTED_PROBE_INTERVAL } else { Duration::ZERO }
+    }
+
     pub(super) fn sent(&self) -> SentCounts {
         let [packets, traffic, padding] =
             [&self.packets, &self.traffic, &self.padding].map(|count| count.load(Relaxed));

@@ -133,6 +133,7 @@ fn mark(tables: &ForwardingTables, cluster: ClusterId, plan: &PathPlan) {
         path.chosen.store(plan.chosen == Some(id), Relaxed);
         path.avoided.store(is_avoided, Relaxed);
         path.watched.store(plan.watched.contains(&id), Relaxed);
+        path.congested.store(plan.congested.contains(&id), Relaxed);
     }
     for target in tables.links.get(&cluster).into_iter().flatten() {
         target.wants_tunnel.store(plan.tunnel_to == Some(target.node()), Relaxed);

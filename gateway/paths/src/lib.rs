@@ -23,7 +23,7 @@ pub use candidates::{LinkPathCandidate, LinkPathId, LinkPathRoute};
 pub use meter::{PathMeter, SentCounts};
 pub use quality::{PathFault, PathQuality};
 pub use report::{CandidateReport, CandidateRole, PathChoiceReport};
-pub use selector::{PathPlan, PathSelector};
+pub use selector::{CONGESTED_PROBE_INTERVAL, PathPlan, PathSelector};
 pub use standing_queue::StandingQueue;
 
 #[cfg(test)]

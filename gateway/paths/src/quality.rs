@@ -9,6 +9,10 @@ pub(crate) const SEVERE_LOSS: u64 = 120;
 const HEAVY_DELAY: Duration = Duration::from_millis(30);
 /// Added to the cost of TCP, where one lost packet delays all connections.
 const TCP_COST: Duration = Duration::from_millis(15);
+/// The least extra RTT that counts as a queue.
+const MIN_QUEUE: Duration = Duration::from_millis(20);
+/// With this many packets in a second, probes are at most a tenth of them.
+const BUSY_PACKETS: u64 = 1000;
 
 /// What is wrong with a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,6 +75,11 @@ impl PathQuality {
 
     pub(crate) fn is_delayed(&self) -> bool {
         self.extra_delay >= self.delay_limit()
+    }
+
+    /// Whether the last second had few packets, and a queue in either direction.
+    pub(crate) fn needs_fewer_probes(&self) -> bool {
+        self.sent < BUSY_PACKETS && self.rtt >= self.base_rtt + MIN_QUEUE
     }
 
     /// Whether loss and delay are well below a fault.

@@ -20,6 +20,10 @@ const IDLE_RATE: u64 = 200;
 /// A new diversion within this time of the last return lasts twice as long.
 const RELAPSE_WITHIN: Duration = Duration::from_secs(120);
 
+/// The shortest time between the probes of a [congested](PathPlan::congested) path. At the usual
+/// rate, they would keep a slow line's queue so full that no large packet fits into it.
+pub const CONGESTED_PROBE_INTERVAL: Duration = Duration::from_millis(40);
+
 /// What the forwarder should do until the next poll.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PathPlan {
@@ -29,6 +33,8 @@ pub struct PathPlan {
     pub kept: BTreeSet<LinkPathId>,
     /// The paths to probe as if they had traffic.
     pub watched: BTreeSet<LinkPathId>,
+    /// The paths that have a queue and little traffic, so that probes are much of their load.
+    pub congested: BTreeSet<LinkPathId>,
     /// The path to load with padding, and the rate.
     pub padding: Option<(LinkPathId, u64)>,
     /// The gateway to which a tunnel is needed, although UDP works.
@@ -225,6 +231,12 @@ impl PathSelector {
             let degraded = search.confirmed_path().map(|path| left.unwrap_or(path).node);
             plan.tunnel_to = plan.tunnel_to.or(degraded);
         }
+        // a trial is too short for fewer samples
+        let is_congested = |id: &LinkPathId| {
+            plan.padding.is_none_or(|(tried, _)| tried != *id)
+                && self.paths.recent(*id).is_some_and(|quality| quality.needs_fewer_probes())
+        };
+        plan.congested = self.paths.working.iter().copied().filter(is_congested).collect();
         plan
     }
 

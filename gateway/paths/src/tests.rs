@@ -61,6 +61,27 @@ fn traffic_leaves_a_degraded_path_once_and_returns_after_the_repair() {
 }
 
 #[test]
+fn a_slow_line_with_a_queue_gets_few_probes_even_during_a_search() {
+    let paths: Vec<_> = (0..6).map(|port| (udp(port), &[0_usize][..])).collect();
+    let probes_per_second = |mbit, window| {
+        let mut link = SimulatedLink::new(0, &[hop(mbit, 40)], &paths);
+        link.window = window;
+        let second = |_| {
+            let before = link.probes();
+            link.run(1);
+            link.probes() - before
+        };
+        (0..20).map(second).collect::<Vec<_>>()
+    };
+    let queued = probes_per_second(5, 45);
+    assert!(queued.iter().all(|probes| *probes <= 300), "{queued:?}");
+    for (mbit, window) in [(5, 5), (20, 160)] {
+        let usual = probes_per_second(mbit, window);
+        assert!(usual[2..].iter().all(|probes| *probes >= 100), "{usual:?}");
+    }
+}
+
+#[test]
 fn own_congestion_and_equal_paths_move_nothing_in_ten_minutes() {
     for seed in seeds().take(100) {
         let bottleneck = SimulatedHop {

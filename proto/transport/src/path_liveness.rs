@@ -132,6 +132,7 @@ pub struct PathState {
     /// Whether the latest reply reported that the responder accepts packets.
     ready: bool,
     requested_interval: Duration,
+    min_interval: Duration,
     rtt: Option<SmoothedRtt>,
     latest_rtt: Duration,
     answered: u64,
@@ -160,6 +161,7 @@ impl PathState {
             echoed: false,
             ready: false,
             requested_interval: Duration::ZERO,
+            min_interval: Duration::ZERO,
             rtt: None,
             latest_rtt: Duration::ZERO,
             answered: 0,
@@ -208,6 +210,11 @@ impl PathState {
         self.timing.slow = interval;
     }
 
+    /// Sets the shortest time between two probes, also for the one that is due next.
+    pub fn set_min_interval(&mut self, interval: Duration) {
+        self.min_interval = interval;
+    }
+
     /// Makes the next probe due within one fast interval, because the path may have recovered.
     pub fn expedite(&mut self) {
         self.expedited = true;
@@ -231,7 +238,7 @@ impl PathState {
         } else {
             self.timing.slow
         };
-        Some(last + interval.max(self.requested_interval))
+        Some(last + interval.max(self.requested_interval).max(self.min_interval))
     }
 
     /// When to call [`on_timeout`](Self::on_timeout). `None` if no reply is outstanding.

@@ -1,7 +1,7 @@
 //! The probes on one thread's path to another gateway.
 //!
-//! They are sent every 10 ms while the path has traffic, twice a second while its link is active,
-//! and every 5 s while the link is idle.
+//! They are sent every 10 ms while the path has traffic, or every 40 ms if it is congested, twice a
+//! second while its link is active, and every 5 s while the link is idle.
 
 use super::burst::PacketBurst;
 use crate::activity::IDLE_PROBE_SECS;
@@ -189,6 +189,7 @@ impl ProbedPath {
             _ => ProbeTiming::default().slow,
         };
         self.state.set_slow(pause);
+        self.state.set_min_interval(self.path().min_probe_interval());
     }
 
     fn idle_secs(&self) -> u8 {

@@ -81,7 +81,7 @@ impl MeasurementSender {
         let is_busy = idle_ms < IN_USE_MS || detour.path.watched.load(Relaxed);
         let interval = if is_busy {
             link.shared.record_path_change(Some(link.cluster));
-            FAST_INTERVAL
+            FAST_INTERVAL.max(detour.path.min_probe_interval())
         } else if link.tables.is_idle(link.cluster, link.shared.millis(now)) {
             Duration::from_secs(IDLE_PROBE_SECS.into())
         } else {

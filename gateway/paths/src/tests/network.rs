@@ -131,6 +131,11 @@ impl SimulatedLink {
         sum(|counts| counts.padding) * 100 / sum(|counts| counts.traffic)
     }
 
+    /// The number of probes on all paths so far.
+    pub(super) fn probes(&self) -> u64 {
+        self.paths.iter().map(|path| path.seq).sum()
+    }
+
     fn index(&self, id: LinkPathId) -> usize {
         self.paths.iter().position(|path| path.candidate.id == id).unwrap()
     }
@@ -163,7 +168,10 @@ impl SimulatedLink {
         {
             let id = self.paths[index].candidate.id;
             let in_use = self.window > 0 && self.current() == index;
-            if in_use || self.plan.watched.contains(&id) || self.millis.is_multiple_of(500) {
+            let is_due = !self.plan.congested.contains(&id)
+                || u128::from(self.millis).is_multiple_of(CONGESTED_PROBE_INTERVAL.as_millis());
+            let is_fast = in_use || self.plan.watched.contains(&id);
+            if is_fast && is_due || self.millis.is_multiple_of(500) {
                 self.paths[index].seq += 1;
                 let SimulatedPath { seq, counts, .. } = self.paths[index];
                 self.selector.meter(id).on_probe(now, seq, counts);
