@@ -1,10 +1,10 @@
 //! The sidecar's own queries to the cluster DNS: the Service of a ClusterIP, and the reverse.
 
 use crate::handler::DnsHandler;
-use crate::question::{DnsQuestion, DnsTransport};
+use crate::question::DnsQuestion;
 use crate::zone::{KubernetesName, ServedZones};
 use causeway_model::VipName;
-use hickory_proto::op::{Message, MessageType, OpCode, Query, ResponseCode};
+use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::{Name, RData, RecordType};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -36,7 +36,7 @@ impl ClusterIpLookup {
             return AddressOwner::Unknown;
         }
         let forwarder = self.0.forwarder();
-        let question = question(Name::from(ip), RecordType::PTR);
+        let question = DnsQuestion::new(Name::from(ip), RecordType::PTR);
         let (Some(question), Some(forwarder)) = (question, forwarder) else {
             return AddressOwner::Unknown;
         };
@@ -56,19 +56,11 @@ impl ClusterIpLookup {
     pub async fn look_up_host(&self, host: &str) {
         let Ok(name) = Name::from_ascii(format!("{host}.")) else { return };
         for kind in [RecordType::A, RecordType::AAAA] {
-            if let Some(question) = question(name.clone(), kind) {
+            if let Some(question) = DnsQuestion::new(name.clone(), kind) {
                 self.0.refresh(&question).await;
             }
         }
     }
-}
-
-fn question(name: Name, kind: RecordType) -> Option<DnsQuestion> {
-    let mut message = Message::new(0, MessageType::Query, OpCode::Query);
-    // An ExternalName Service needs recursion.
-    message.metadata.recursion_desired = kind != RecordType::PTR;
-    message.add_query(Query::query(name, kind));
-    DnsQuestion::read(&message.to_vec().ok()?, DnsTransport::Tcp).ok()
 }
 
 /// Extracts the Service from an answer: SERVICE.NAMESPACE.svc.DOMAIN. Pod names have more labels.
@@ -91,6 +83,7 @@ fn parse_owner(message: &[u8], zones: &ServedZones) -> AddressOwner {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use hickory_proto::op::{MessageType, OpCode};
     use hickory_proto::rr::Record;
     use hickory_proto::rr::rdata::PTR;
 
@@ -123,7 +116,7 @@ mod tests {
         failed.metadata.response_code = ResponseCode::ServFail;
         assert_eq!(parse_owner(&failed.to_vec().unwrap(), &zones), AddressOwner::Unknown);
         assert_eq!(
-            question(IpAddr::from([10, 96, 0, 1]).into(), RecordType::PTR).unwrap().name,
+            DnsQuestion::new(IpAddr::from([10, 96, 0, 1]).into(), RecordType::PTR).unwrap().name,
             name("1.0.96.10.in-addr.arpa.")
         );
     }

@@ -1,5 +1,7 @@
 //! Answers DNS queries: immediately if possible, otherwise after a bounded wait.
 
+mod alias;
+
 use crate::config::DnsConfig;
 use crate::forward::{DnsForwardResult, DnsForwarder, UpstreamAnswer, is_server_failure};
 use crate::metrics::{AnswerSource, DnsMetrics};
@@ -266,14 +268,20 @@ impl DnsHandler {
         lookup: DnsLookup,
         out: &mut Vec<u8>,
     ) -> ImmediateAnswer {
-        match self.forwarder.as_ref().and_then(|forwarder| forwarder.cached(question)) {
-            Some((answer, age)) => {
-                self.observe_host(question, &answer);
-                answer.write(question, age, out);
-                ImmediateAnswer::Written(Ok(answer.code()))
-            }
-            None => ImmediateAnswer::Deferred(lookup),
-        }
+        let cached = self.forwarder.as_ref().and_then(|forwarder| forwarder.cached(question));
+        let Some((answer, age)) = cached else { return ImmediateAnswer::Deferred(lookup) };
+        let alias = self.find_alias(question, &answer);
+        let (answer, age) =
+            match alias.map_or(Ok(None), |alias| self.look_up_alias(question, alias, age)) {
+                Ok(Some(own)) => (Arc::new(own), 0),
+                Ok(None) => {
+                    self.observe_host(question, &answer);
+                    (answer, age)
+                }
+                Err(_) => return ImmediateAnswer::Deferred(lookup),
+            };
+        answer.write(question, age, out);
+        ImmediateAnswer::Written(Ok(answer.code()))
     }
 
     fn wait(
@@ -414,7 +422,7 @@ impl DnsHandler {
         out: &mut Vec<u8>,
     ) -> WrittenCode {
         let ips = answer.addresses();
-        if !ips.is_empty() {
+        if !ips.is_empty() && self.find_alias(question, answer).is_none() {
             // A ClusterIP Service has one address per family, so several addresses must be pods.
             let are_pods = queried == QueriedName::Pod || ips.len() > 1;
             self.names.observe_addresses(service, &ips, are_pods);
@@ -488,8 +496,15 @@ impl DnsHandler {
             return Err(no_answer("no upstream resolver is configured".to_owned()));
         };
         let late = |_| Err(no_answer(format!("no upstream resolver answered within {timeout:?}")));
+        let began = Instant::now();
         let answer =
             tokio::time::timeout(timeout, forwarder.query(question)).await.unwrap_or_else(late)?;
+        let left = timeout.saturating_sub(began.elapsed());
+        if let Some(alias) = self.find_alias(question, &answer)
+            && let Some(own) = Box::pin(self.resolve_alias(question, alias, left)).await
+        {
+            return Ok(Arc::new(own));
+        }
         self.observe_host(question, &answer);
         Ok(answer)
     }

@@ -1,6 +1,8 @@
 //! Parses and validates incoming queries.
 
-use hickory_proto::op::{Edns, Header, MessageType, Metadata, OpCode, ResponseCode};
+use hickory_proto::op::{
+    Edns, Header, Message, MessageType, Metadata, OpCode, Query, ResponseCode,
+};
 use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
 use hickory_proto::serialize::binary::{BinDecodable, BinDecoder};
 
@@ -51,6 +53,15 @@ pub(crate) enum QuestionError {
 }
 
 impl DnsQuestion {
+    /// A query of this server itself, without a size limit.
+    pub(crate) fn new(name: Name, kind: RecordType) -> Option<Self> {
+        let mut message = Message::new(0, MessageType::Query, OpCode::Query);
+        // An ExternalName Service needs recursion.
+        message.metadata.recursion_desired = kind != RecordType::PTR;
+        message.add_query(Query::query(name, kind));
+        Self::read(&message.to_vec().ok()?, DnsTransport::Tcp).ok()
+    }
+
     /// Parses a received message.
     pub(crate) fn read(packet: &[u8], transport: DnsTransport) -> Result<Self, QuestionError> {
         let mut decoder = BinDecoder::new(packet);
@@ -155,7 +166,6 @@ pub(crate) fn wire_len(name: &Name) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use hickory_proto::op::{Message, Query};
     use proptest::prelude::*;
 
     fn message(name: &str, kind: RecordType) -> Message {

@@ -4,7 +4,7 @@
 use crate::question::{DnsQuestion, HEADER};
 use crate::reply::{EXTENDED_ERROR, opt_record};
 use hickory_proto::op::{Header, Message, MessageType, OpCode, Query, ResponseCode};
-use hickory_proto::rr::{Name, RData, RecordType};
+use hickory_proto::rr::{Name, RData, Record, RecordType};
 use hickory_proto::serialize::binary::{BinDecodable, BinDecoder, DecodeError};
 use std::net::IpAddr;
 use std::time::Duration;
@@ -38,6 +38,7 @@ pub(crate) struct UpstreamAnswer {
     /// Extended errors (RFC 8914) to pass on to the client.
     options: Vec<u8>,
     cache_ttl: u32,
+    has_alias: bool,
 }
 
 /// The lowest TTLs seen while parsing.
@@ -78,6 +79,7 @@ impl UpstreamAnswer {
             dnssec_ok: false,
             options: Vec::new(),
             cache_ttl: 0,
+            has_alias: false,
         };
         let counts = header.counts;
         if counts.queries == 0 && header.response_code != ResponseCode::NoError {
@@ -125,6 +127,7 @@ impl UpstreamAnswer {
                     end = (record.start, at);
                     break;
                 }
+                self.has_alias |= record.kind == RecordType::CNAME;
                 self.ttls.push(record.ttl_at);
                 ttls.observe(section, &record);
             }
@@ -152,6 +155,13 @@ impl UpstreamAnswer {
             }
             rest = next;
         }
+    }
+
+    /// The CNAME records in the answer section.
+    pub(crate) fn aliases(&self) -> impl Iterator<Item = Record> {
+        let message = self.has_alias.then(|| Message::from_vec(&self.bytes).ok()).flatten();
+        let answers = message.into_iter().flat_map(|message| message.answers);
+        answers.filter(|record| record.record_type() == RecordType::CNAME)
     }
 
     /// The addresses in the answer section.

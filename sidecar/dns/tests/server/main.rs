@@ -2,6 +2,7 @@
 
 #![cfg(test)]
 
+mod alias;
 mod forward;
 mod limits;
 mod mesh;
