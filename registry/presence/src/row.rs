@@ -222,6 +222,12 @@ impl WorkloadRow {
         self.services.iter().find(|service| service.name == *name)
     }
 
+    /// Whether it has services, and all of them are draining.
+    pub(crate) fn is_draining(&self) -> bool {
+        !self.services.is_empty()
+            && self.services.iter().all(|served| served.health == Health::Draining)
+    }
+
     /// The closed ports of `service`. A workload that is not attached cannot report their opening.
     pub fn closed_ports_of(&self, service: &ServiceName) -> Vec<u16> {
         let closed = self.closed_ports.iter().filter(|(name, _)| self.attached && name == service);

@@ -4,9 +4,10 @@ use super::PresenceTracker;
 use super::outbox::RequestedRows;
 use super::replica::RowBudget;
 use super::sibling::PresenceSibling;
-use crate::{Incarnation, PresenceMessage, PresenceMessageError, RowError};
-use causeway_model::NodeId;
+use crate::{Incarnation, PresenceMessage, PresenceMessageError, RowChange, RowError, WorkloadRow};
+use causeway_model::{NodeId, WorkloadId};
 use std::ops::Bound;
+use std::sync::Arc;
 use std::time::Instant;
 
 impl PresenceTracker {
@@ -39,7 +40,7 @@ impl PresenceTracker {
     }
 
     /// Handles a message from the sibling `from`, as authenticated by the transport. It can affect
-    /// only that sibling's rows.
+    /// only that sibling's rows, and the detached ones that they replace.
     ///
     /// # Errors
     /// The message was rejected and counted; nothing else changed.
@@ -64,14 +65,28 @@ impl PresenceTracker {
             return Ok(());
         };
         if peer.handle_incarnation(now, incarnation, &self.config, &mut self.view) {
+            let draining = draining_workloads(&message);
             let requested = peer.handle_message(now, message, budget, &self.config, &mut self.view);
             self.counters.requests += u64::from(requested);
             self.counters.refused_rows += peer.replica.take_refused();
             self.counters.bad_rows += peer.replica.take_bad();
+            draining.into_iter().for_each(|workload| self.drop_outdated_row(workload));
         } else {
             self.counters.fenced_messages += 1;
         }
         Ok(())
+    }
+
+    /// Removes the row of a sidecar that has moved to other gateways, and is draining there. They
+    /// get its deregistration, after which this row would show it as healthy until its lease ends.
+    fn drop_outdated_row(&mut self, workload: WorkloadId) {
+        let is_outdated = |own: &Arc<WorkloadRow>| !own.attached && !own.is_draining();
+        if self.own.get(workload).is_some_and(is_outdated)
+            && self.get(workload).is_some_and(|best| best.row.attached && best.row.is_draining())
+        {
+            self.leases.end(workload);
+            self.withdraw(workload);
+        }
     }
 
     /// Returns, once, the error for the first invalid row from the sibling's incarnation. Other
@@ -109,6 +124,15 @@ impl PresenceTracker {
 }
 
 /// The sender's incarnation; `None` for a request, which names the receiver's.
+fn draining_workloads(message: &PresenceMessage) -> Vec<WorkloadId> {
+    let PresenceMessage::Deltas { changes, .. } = message else { return Vec::new() };
+    let draining = changes.iter().filter_map(|change| match change {
+        RowChange::Up(row) if row.is_draining() => Some(row.workload),
+        _ => None,
+    });
+    draining.collect()
+}
+
 fn sender_incarnation(message: &PresenceMessage) -> Option<Incarnation> {
     match message {
         PresenceMessage::Hello { incarnation, .. }

@@ -113,6 +113,27 @@ fn probes_keep_a_detached_workload_alive() {
 }
 
 #[test]
+fn a_former_gateway_does_not_list_a_sidecar_that_has_drained_and_deregistered() {
+    let now = Instant::now();
+    let (mut former, mut current) = (core(A, now), core(B, now));
+    former.handle_peer_up(now, B);
+    current.handle_peer_up(now, A);
+    let workload = WorkloadId(1);
+    former.handle_attach(now, row(1, &["a.b"])).unwrap();
+    current.handle_attach(now, row(1, &["a.b"])).unwrap();
+    former.handle_detach(now, workload);
+    exchange(now, &mut [&mut former, &mut current]);
+    assert_eq!(former.local_rows().count(), 1);
+    current.handle_health(now + ms(100), workload, &"a.b".parse().unwrap(), Health::Draining);
+    exchange(now + ms(100), &mut [&mut former, &mut current]);
+    assert!(former.is_alive(workload));
+    current.handle_deregister(now + ms(200), workload);
+    former.handle_seen(now + ms(200), workload);
+    exchange(now + ms(200), &mut [&mut former, &mut current]);
+    assert!(!former.is_alive(workload) && !current.is_alive(workload));
+}
+
+#[test]
 fn health_changes_the_counts_of_that_service_only() {
     let start = Instant::now();
     let a_b: ServiceName = "a.b".parse().unwrap();
