@@ -8,8 +8,8 @@ use crate::names::ServiceWatch;
 use crate::socket_ownership::SocketOwnership;
 use causeway_capture::{CaptureMode, ClosedSet, ClosedSockets, SilentAddress};
 use causeway_control::ControlClient;
-use causeway_model::{Transport, Vip, VipRange};
-use causeway_wire::view::ServiceView;
+use causeway_model::{Health, Transport, Vip, VipRange};
+use causeway_wire::view::{EndpointView, ServiceView};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -44,6 +44,8 @@ struct ConnectFilterSets {
 enum MemberOutage {
     /// Its sidecar or its cluster may respond again.
     Silent,
+    /// Its sidecar takes no new calls.
+    Draining,
     /// It has no sidecar that this one may call, so all of these TCP ports are closed.
     Absent(Vec<u16>),
     /// Its application does not listen there.
@@ -62,13 +64,19 @@ impl MemberOutage {
             let tcp = keys.filter(|key| key.transport == Transport::Tcp);
             return Some(Self::Absent(tcp.map(|key| key.port).collect()));
         }
-        (!member.closed_ports.is_empty()).then(|| Self::ClosedPorts(member.closed_ports.clone()))
+        if !member.closed_ports.is_empty() {
+            return Some(Self::ClosedPorts(member.closed_ports.clone()));
+        }
+        // not refused, because a successor may be about to appear
+        let is_draining = |endpoint: &EndpointView| endpoint.health == Health::Draining;
+        member.endpoint.as_ref().is_some_and(is_draining).then_some(Self::Draining)
     }
 
     /// Such attempts do not reach the sidecar, so they are not in the access log.
     fn log(&self, view: &ServiceView) {
         let effect = match self {
             Self::Silent => "wait: it or its cluster does not respond",
+            Self::Draining => "wait: its sidecar is stopping, or does not serve it yet",
             Self::Absent(_) => "are refused: it has no sidecar that this one may call",
             Self::ClosedPorts(_) => "are refused at the ports where it does not listen",
         };
@@ -154,7 +162,9 @@ impl ClosedSocketState {
         for (vip, outage) in self.members.values() {
             let ips: [IpAddr; 2] = [self.range.v4(*vip).into(), vip.v6().into()];
             match outage {
-                MemberOutage::Silent => silent.extend(ips.map(SilentAddress)),
+                MemberOutage::Silent | MemberOutage::Draining => {
+                    silent.extend(ips.map(SilentAddress))
+                }
                 MemberOutage::Absent(ports) | MemberOutage::ClosedPorts(ports) => {
                     for port in ports.iter().filter(|port| **port != 0) {
                         closed.extend(ips.map(|ip| SocketAddr::new(ip, *port)));
