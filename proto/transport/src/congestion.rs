@@ -50,7 +50,6 @@ impl ControllerFactory for CongestionFactory {
             in_flight: 0,
             in_flight_at_ack: 0,
             acked: 0,
-            last_acked: None,
             is_seeded: false,
             tail: None,
             paced_until: now,
@@ -146,7 +145,8 @@ impl CongestionHandle {
 
 /// When the newest acknowledged packet of `connection` was sent.
 pub(crate) fn last_acked(connection: &Connection) -> Option<Instant> {
-    connection.congestion_state().into_any().downcast::<CongestionController>().ok()?.last_acked
+    let controller = connection.congestion_state().into_any();
+    Some(controller.downcast::<CongestionController>().ok()?.model.newest_acked)
 }
 
 #[derive(Clone)]
@@ -162,8 +162,6 @@ struct CongestionController {
     in_flight_at_ack: u64,
     /// The bytes that the current ACK has acknowledged.
     acked: u64,
-    /// When the newest acknowledged packet was sent.
-    last_acked: Option<Instant>,
     is_seeded: bool,
     /// When the last small write was sent, and its mark, while no ACK has told whether it arrived.
     tail: Option<(Instant, ResendMark)>,
@@ -295,7 +293,6 @@ impl Controller for CongestionController {
         self.model.smoothed_rtt = rtt.get();
         self.tail.take_if(|(tail_sent, _)| sent > *tail_sent);
         self.acked += bytes;
-        self.last_acked = self.last_acked.max(Some(sent));
         self.outage.on_ack(now, bytes);
         self.model.on_ack(now, sent, bytes, app_limited);
         if self.model.has_stalled() {

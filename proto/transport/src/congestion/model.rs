@@ -121,7 +121,7 @@ pub(super) struct CongestionModel {
     round: CongestionRound,
     previous: CongestionRound,
     /// When the newest acknowledged packet was sent.
-    newest_acked: Instant,
+    pub(super) newest_acked: Instant,
 }
 
 impl CongestionModel {

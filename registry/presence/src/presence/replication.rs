@@ -123,7 +123,6 @@ impl PresenceTracker {
     }
 }
 
-/// The sender's incarnation; `None` for a request, which names the receiver's.
 fn draining_workloads(message: &PresenceMessage) -> Vec<WorkloadId> {
     let PresenceMessage::Deltas { changes, .. } = message else { return Vec::new() };
     let draining = changes.iter().filter_map(|change| match change {
@@ -133,6 +132,7 @@ fn draining_workloads(message: &PresenceMessage) -> Vec<WorkloadId> {
     draining.collect()
 }
 
+/// The sender's incarnation; `None` for a request, which names the receiver's.
 fn sender_incarnation(message: &PresenceMessage) -> Option<Incarnation> {
     match message {
         PresenceMessage::Hello { incarnation, .. }
