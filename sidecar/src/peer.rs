@@ -8,7 +8,7 @@ mod keep_alive;
 mod liveness;
 mod local_ingress;
 mod membership;
-mod recovery_probes;
+mod outage_probe_schedule;
 mod stalled_readers;
 mod stream_peer;
 mod target;

@@ -1,7 +1,7 @@
 //! The keep-alives of a peer connection, which notice silence and its end.
 
 use super::PeerConnection;
-use super::recovery_probes::RecoveryProbes;
+use super::outage_probe_schedule::OutageProbeSchedule;
 use causeway_runtime::clock::next_tick;
 use causeway_transport::{Overlay, expedite_next_packet, last_acked};
 use std::convert::Infallible;
@@ -33,7 +33,7 @@ impl PeerConnection {
     ) -> Infallible {
         let mut active = self.active.subscribe();
         let mut gateways = overlay.any_alive();
-        let mut recovery = RecoveryProbes::default();
+        let mut recovery = OutageProbeSchedule::default();
         let mut is_recovering = self.poll_recovery(&mut recovery);
         loop {
             let suspect = self.is_suspect();
@@ -95,7 +95,7 @@ impl PeerConnection {
         self.send_keep_alive();
     }
 
-    fn poll_recovery(&self, recovery: &mut RecoveryProbes) -> bool {
+    fn poll_recovery(&self, recovery: &mut OutageProbeSchedule) -> bool {
         recovery.poll_probe(self.connection.rtt(), || last_acked(&self.connection))
     }
 
@@ -104,7 +104,7 @@ impl PeerConnection {
     pub(crate) async fn probe_silent_client(&self, keep_alive: Duration) -> Infallible {
         let mut active = self.active.subscribe();
         let mut silence = Duration::ZERO;
-        let mut recovery = RecoveryProbes::default();
+        let mut recovery = OutageProbeSchedule::default();
         loop {
             while self.poll_recovery(&mut recovery) {
                 self.send_outage_probe();

@@ -115,7 +115,8 @@ fn probes_keep_a_detached_workload_alive() {
 #[test]
 fn a_former_gateway_does_not_list_a_sidecar_that_has_drained_and_deregistered() {
     let now = Instant::now();
-    let (mut former, mut current) = (core(A, now), core(B, now));
+    let mut former = core(A, now);
+    let mut current = core(B, now);
     former.handle_peer_up(now, B);
     current.handle_peer_up(now, A);
     let workload = WorkloadId(1);

@@ -13,7 +13,7 @@ use hickory_proto::rr::{Name, RData, Record, RecordType};
 use std::time::Duration;
 
 /// The CNAMEs that lead from the name of a query to a service or member.
-pub(super) struct MeshAlias<'a> {
+pub(super) struct MeshCnameChain<'a> {
     records: Vec<Record>,
     target: Name,
     zone: &'a ServedZone,
@@ -26,7 +26,7 @@ impl DnsHandler {
         &self,
         question: &DnsQuestion,
         answer: &UpstreamAnswer,
-    ) -> Option<MeshAlias<'_>> {
+    ) -> Option<MeshCnameChain<'_>> {
         if question.kind == RecordType::CNAME {
             return None;
         }
@@ -39,7 +39,7 @@ impl DnsHandler {
             }
             records.push(record);
             if let Some((zone, ZoneNode::Service(service, ports))) = self.zones.find(&target) {
-                return Some(MeshAlias { records, target, zone, service, ports });
+                return Some(MeshCnameChain { records, target, zone, service, ports });
             }
         }
         None
@@ -50,7 +50,7 @@ impl DnsHandler {
     pub(super) fn look_up_alias(
         &self,
         question: &DnsQuestion,
-        mut alias: MeshAlias<'_>,
+        mut alias: MeshCnameChain<'_>,
         age: u32,
     ) -> Result<Option<UpstreamAnswer>, DnsLookup> {
         let found = self.look_up(ZoneNode::Service(alias.service.clone(), alias.ports.clone()))?;
@@ -62,7 +62,7 @@ impl DnsHandler {
     pub(super) async fn resolve_alias(
         &self,
         question: &DnsQuestion,
-        alias: MeshAlias<'_>,
+        alias: MeshCnameChain<'_>,
         timeout: Duration,
     ) -> Option<UpstreamAnswer> {
         let found =
@@ -80,7 +80,7 @@ impl DnsHandler {
     fn complete_alias(
         &self,
         question: &DnsQuestion,
-        alias: MeshAlias<'_>,
+        alias: MeshCnameChain<'_>,
         found: &ZoneLookup,
     ) -> Option<UpstreamAnswer> {
         if !matches!(found, ZoneLookup::Service(Ok(_), _)) {

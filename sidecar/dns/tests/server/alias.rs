@@ -73,3 +73,10 @@ async fn an_alias_for_a_name_that_the_mesh_cannot_resolve_keeps_its_answer() {
         assert_eq!(upstream.asked(), queries, "{target}");
     }
 }
+
+#[tokio::test]
+async fn a_cname_loop_is_passed_on() {
+    let (world, _upstream) = with_alias("db.example.", ResponseCode::NXDomain).await;
+    let got = world.ask("db.example.", RecordType::A).await;
+    assert_eq!(data(&got.answers), [cname("between.example."), cname("db.example.")]);
+}

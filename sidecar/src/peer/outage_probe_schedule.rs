@@ -10,7 +10,7 @@ const MIN_INFLATED: Duration = Duration::from_millis(400);
 const MAX_PROBES: u8 = 64;
 
 #[derive(Debug, Default)]
-pub(super) struct RecoveryProbes {
+pub(super) struct OutageProbeSchedule {
     /// The last estimate that was not inflated.
     usual_rtt: Option<Duration>,
     /// When the peer's silence ended, until a later packet is acknowledged.
@@ -18,7 +18,7 @@ pub(super) struct RecoveryProbes {
     probes: u8,
 }
 
-impl RecoveryProbes {
+impl OutageProbeSchedule {
     /// Records that the peer is heard again.
     pub(super) fn on_silence_ended(&mut self, now: Instant) {
         self.resumed_at = Some(now);
@@ -57,7 +57,7 @@ mod tests {
 
     #[test]
     fn a_jump_is_probed_until_it_is_corrected_or_has_proved_real() {
-        let mut probes = RecoveryProbes::default();
+        let mut probes = OutageProbeSchedule::default();
         let mut poll = |millis| probes.poll_probe(Duration::from_millis(millis), || None);
         assert_eq!([40, 5000, 300, 100].map(&mut poll), [false, true, true, false]);
         assert_eq!([900; 200].map(poll).iter().filter(|is_due| **is_due).count(), 64);
@@ -66,11 +66,14 @@ mod tests {
     #[test]
     fn only_the_ack_of_a_packet_from_after_the_silence_ends_the_probes() {
         let before = Instant::now();
-        let mut probes = RecoveryProbes::default();
+        let mut probes = OutageProbeSchedule::default();
         probes.on_silence_ended(before + RTT);
         let acked = [None, Some(before), Some(before + RTT), Some(before + RTT)];
         assert_eq!(acked.map(|at| probes.poll_probe(RTT, || at)), [true, true, false, false]);
         probes.on_silence_ended(before + RTT);
-        assert_eq!((0..200).filter(|_| probes.poll_probe(RTT, || Some(before))).count(), 64);
+        for _ in 0..MAX_PROBES {
+            assert!(probes.poll_probe(RTT, || Some(before)));
+        }
+        assert!(!probes.poll_probe(RTT, || Some(before)));
     }
 }
