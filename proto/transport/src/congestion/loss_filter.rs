@@ -5,7 +5,10 @@
 //! measures that rate, because one round of a small window has too few packets.
 
 /// The tolerated loss, in percent of the delivered bytes.
-const TOLERATED_PERCENT: u64 = 4;
+pub(super) const TOLERATED_PERCENT: u64 = 4;
+/// The same once congestion has made the window small. Many such senders cause the tolerated loss
+/// plus that of their probes, and cubic starves beside them at about 8 %.
+pub(super) const SMALL_WINDOW_PERCENT: u64 = 3;
 /// The bucket holds this many packets, or this percentage of the window if that is more.
 const BURST_PACKETS: u64 = 8;
 const BURST_PERCENT: u64 = 3;
@@ -20,8 +23,8 @@ pub(super) struct LossFilter {
 }
 
 impl LossFilter {
-    pub(super) fn on_delivered(&mut self, bytes: u64) {
-        self.excess = self.excess.saturating_sub(bytes * TOLERATED_PERCENT / 100);
+    pub(super) fn on_delivered(&mut self, bytes: u64, tolerated_percent: u64) {
+        self.excess = self.excess.saturating_sub(bytes * tolerated_percent / 100);
     }
 
     pub(super) fn end_round(&mut self, delivered: u64, lost: u64) {

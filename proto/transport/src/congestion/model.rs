@@ -7,7 +7,7 @@
 //! Time is divided into rounds. A round ends when a packet sent in it is acknowledged.
 
 use super::background::BackgroundWindow;
-use super::loss_filter::LossFilter;
+use super::loss_filter::{LossFilter, SMALL_WINDOW_PERCENT, TOLERATED_PERCENT};
 use crate::udp::MAX_DATAGRAM;
 use std::time::{Duration, Instant};
 
@@ -230,7 +230,9 @@ impl CongestionModel {
         }
         self.newest_acked = self.newest_acked.max(sent);
         self.round.delivered += bytes;
-        self.loss.on_delivered(bytes);
+        let is_small = self.ceiling < MIN_WINDOW;
+        let tolerated = if is_small { SMALL_WINDOW_PERCENT } else { TOLERATED_PERCENT };
+        self.loss.on_delivered(bytes, tolerated);
         self.round.min_rtt = self.round.min_rtt.min(rtt);
         self.round.rtt_sum = self.round.rtt_sum.saturating_add(rtt);
         self.round.packets = self.round.packets.saturating_add(1);
@@ -297,6 +299,9 @@ impl CongestionModel {
             let is_first = self.ceiling > window && self.min_rtt != Duration::MAX;
             let kept = if is_first {
                 bytes_in(self.bandwidth(), self.min_rtt) * 19 / 20
+            } else if self.loss.is_elevated() {
+                // with a milder decrease, shares stay unequal and cubic starves
+                0
             } else {
                 self.previous.delivered.min(window * 7 / 8)
             };

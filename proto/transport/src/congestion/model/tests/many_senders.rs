@@ -78,6 +78,15 @@ fn senders_waste_little_more_than_cubic_and_share_the_link() {
 }
 
 #[test]
+fn senders_share_a_short_queue_with_loss_that_cubic_survives() {
+    for senders in [4, 8, 16] {
+        let scenario = Scenario { senders, mbit: 23, rtt: 40 * MS, queue: 10 * MS };
+        let usage = scenario.run(Algorithm::Model);
+        assert!(usage.cost < 1.065 && usage.fairness > 0.6, "{senders}: {usage:.3?}");
+    }
+}
+
+#[test]
 fn background_senders_fill_a_free_link_without_a_queue_and_yield_to_others() {
     for senders in [1, 4, 32] {
         let scenario = Scenario { senders, mbit: 50, rtt: 40 * MS, queue: 100 * MS };
