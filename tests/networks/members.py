@@ -155,7 +155,7 @@ def expect_refusal_after_crash(client: Member, server: Member) -> None:
     wait_for("the port is open again", partial(expect_addresses, client, server))
 
 
-def expect_no_reset_during_drain(client: Member, server: Member) -> None:
+def expect_refusal_during_drain(client: Member, server: Member) -> None:
     """A session keeps the sidecar from exiting. A list of hosts needs `connect` itself to fail."""
     [address] = client.resolve(server.name)
     process = server.cluster.processes[server.index]
@@ -164,7 +164,7 @@ def expect_no_reset_during_drain(client: Member, server: Member) -> None:
         session.connect((address, PORT))
         session.recv(999)
         process.terminate()
-        expect_connect_error(client, address, errno.EAGAIN)
+        expect_connect_error(client, address, errno.ECONNREFUSED)
         expect(process.poll() is None, "the sidecar has exited during a session")
         server.kept.pop().close()
     process.wait()
@@ -205,7 +205,7 @@ def test() -> None:
         expect_closed_port(client, server)
         expect_refusal_after_crash(client, server)
         expect_no_failover(client, server)
-        expect_no_reset_during_drain(client, server)
+        expect_refusal_during_drain(client, server)
         send = server.cluster.processes[server.index].send_signal
         expect_silence(client, server, partial(send, SIGSTOP), partial(send, SIGCONT))
     # in the end, the link stays stale for 16 s after it has returned

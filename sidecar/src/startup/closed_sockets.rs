@@ -3,13 +3,16 @@
 //!
 //! A client with a list of hosts, such as libpq, tries the next one only if `connect` fails.
 
+mod member_outage;
+
 use crate::config::SidecarConfig;
 use crate::names::ServiceWatch;
 use crate::socket_ownership::SocketOwnership;
 use causeway_capture::{CaptureMode, ClosedSet, ClosedSockets, SilentAddress};
 use causeway_control::ControlClient;
-use causeway_model::{Health, Transport, Vip, VipRange};
-use causeway_wire::view::{EndpointView, ServiceView};
+use causeway_model::{Vip, VipRange};
+use causeway_wire::view::ServiceView;
+use member_outage::{MemberOutage, MemberOutageTracker};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -39,54 +42,11 @@ struct ConnectFilterSets {
     silent: ClosedSet<SilentAddress>,
 }
 
-/// Why `connect` to a member would not succeed without the mesh.
-#[derive(PartialEq)]
-enum MemberOutage {
-    /// Its sidecar or its cluster may respond again.
-    Silent,
-    /// Its sidecar takes no new calls.
-    Draining,
-    /// It has no sidecar that this one may call, so all of these TCP ports are closed.
-    Absent(Vec<u16>),
-    /// Its application does not listen there.
-    ClosedPorts(Vec<u16>),
-}
-
-impl MemberOutage {
-    fn of(view: &ServiceView) -> Option<Self> {
-        let offer = view.offers.first()?;
-        let member = offer.listing.members.first()?;
-        if offer.listing.is_unreachable || offer.has_silent {
-            return Some(Self::Silent);
-        }
-        if member.endpoint.is_none() {
-            let keys = offer.ports.iter().map(|port| port.key());
-            let tcp = keys.filter(|key| key.transport == Transport::Tcp);
-            return Some(Self::Absent(tcp.map(|key| key.port).collect()));
-        }
-        if !member.closed_ports.is_empty() {
-            return Some(Self::ClosedPorts(member.closed_ports.clone()));
-        }
-        // not refused, because a successor may be about to appear
-        let is_draining = |endpoint: &EndpointView| endpoint.health == Health::Draining;
-        member.endpoint.as_ref().is_some_and(is_draining).then_some(Self::Draining)
-    }
-
-    /// Such attempts do not reach the sidecar, so they are not in the access log.
-    fn log(&self, view: &ServiceView) {
-        let effect = match self {
-            Self::Silent => "wait: it or its cluster does not respond",
-            Self::Draining => "wait: its sidecar is stopping, or does not serve it yet",
-            Self::Absent(_) => "are refused: it has no sidecar that this one may call",
-            Self::ClosedPorts(_) => "are refused at the ports where it does not listen",
-        };
-        if let Some(offer) = view.offers.first()
-            && let Some(member) = offer.listing.members.first()
-        {
-            let name = format!("{}.{}.{}", member.host, offer.cluster.name, view.name);
-            tracing::info!("new connections to the member {name} {effect}");
-        }
-    }
+/// One subscription to a member.
+struct FollowedMember {
+    id: u64,
+    vip: Vip,
+    outages: MemberOutageTracker,
 }
 
 impl ClosedSocketUpdater {
@@ -127,31 +87,37 @@ impl ClosedSocketUpdater {
     pub(super) fn follow_member(&self, vip: Vip, mut view: ServiceWatch) -> DropGuard {
         let mut sources = self.0.lock();
         sources.next_id += 1;
-        let id = sources.next_id;
-        sources.set_member(id, vip, view.borrow_and_update().as_deref());
+        let outages = MemberOutageTracker::default();
+        let mut member = FollowedMember { id: sources.next_id, vip, outages };
+        sources.set_member(&mut member, view.borrow_and_update().as_deref());
         let stop = CancellationToken::new();
         let guard = stop.clone().drop_guard();
         let shared = Arc::clone(&self.0);
         tokio::spawn(async move {
-            while let Some(Ok(())) = stop.run_until_cancelled(view.changed()).await {
-                shared.lock().set_member(id, vip, view.borrow_and_update().as_deref());
+            loop {
+                tokio::select! {
+                    () = stop.cancelled() => break,
+                    changed = view.changed() => if changed.is_err() { break },
+                    () = member.outages.expired() => {}
+                }
+                shared.lock().set_member(&mut member, view.borrow_and_update().as_deref());
             }
-            shared.lock().set_member(id, vip, None);
+            shared.lock().set_member(&mut member, None);
         });
         guard
     }
 }
 
 impl ClosedSocketState {
-    fn set_member(&mut self, id: u64, vip: Vip, view: Option<&ServiceView>) {
-        let now = view.and_then(MemberOutage::of);
-        if self.members.get(&id).map(|(_, outage)| outage) == now.as_ref() {
+    fn set_member(&mut self, member: &mut FollowedMember, view: Option<&ServiceView>) {
+        let now = view.and_then(|view| member.outages.update(view));
+        if self.members.get(&member.id).map(|(_, outage)| outage) == now.as_ref() {
             return;
         }
-        self.members.remove(&id);
+        self.members.remove(&member.id);
         if let Some((outage, view)) = now.zip(view) {
             outage.log(view);
-            self.members.insert(id, (vip, outage));
+            self.members.insert(member.id, (member.vip, outage));
         }
         self.apply();
     }
