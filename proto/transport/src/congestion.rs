@@ -6,6 +6,7 @@ mod loss_filter;
 mod model;
 mod outage;
 mod pacing;
+mod tail;
 
 pub(crate) use known_paths::{KnownPath, KnownPaths};
 pub(crate) use pacing::{PacedTask, is_paced};
@@ -24,6 +25,7 @@ use std::any::Any;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
+use tail::Tail;
 
 /// Larger writes count as bulk data.
 const MAX_SMALL_WRITE: usize = 8 << 10;
@@ -163,8 +165,8 @@ struct CongestionController {
     /// The bytes that the current ACK has acknowledged.
     acked: u64,
     is_seeded: bool,
-    /// When the last small write was sent, and its mark, while no ACK has told whether it arrived.
-    tail: Option<(Instant, ResendMark)>,
+    /// The last small write, while no ACK has told whether it arrived.
+    tail: Option<Tail>,
     /// When the next packet may be sent, while the connection is paced.
     paced_until: Instant,
 }
@@ -222,22 +224,27 @@ impl CongestionController {
     /// Which part of a transmit of `bytes` is not bulk data. `None` on a short path.
     fn resend_mark(&mut self, now: Instant, bytes: u64) -> Option<ResendMark> {
         let expires = now + resend_period(self.shared.min_rtt())?;
+        let whole = ResendMark { bytes, sent: now, expires };
+        let mtu = self.model.mtu();
+        if self.tail.as_mut().is_some_and(|tail| tail.extend(now, bytes, mtu)) {
+            return Some(whole);
+        }
         // copies would overload a slow path that is full, and its lost probes cause more failovers
         let is_bulk = self.in_flight > MAX_REDUNDANT_IN_FLIGHT.min(self.model.window() / 2);
-        if is_bulk && bytes < self.model.mtu() {
+        if is_bulk && bytes < mtu {
             // probably an ACK, while the written data waits for the window
-            return Some(ResendMark { bytes, expires });
+            return Some(whole);
         }
         let written = self.shared.small_writes.swap(0, Relaxed).min(MAX_REDUNDANT_IN_FLIGHT);
         if !is_bulk {
             if written > 0 {
-                self.tail = Some((now, ResendMark { bytes, expires }));
+                self.tail.insert(Tail::new(now)).extend(now, bytes, mtu);
             }
-            return Some(ResendMark { bytes, expires });
+            return Some(whole);
         }
         // small writes have a higher priority, so they are at the start
         self.shared.small_writes.fetch_add(written.saturating_sub(bytes), Relaxed);
-        (written > 0).then_some(ResendMark { bytes: written.min(bytes), expires })
+        (written > 0).then_some(ResendMark { bytes: written.min(bytes), ..whole })
     }
 }
 
@@ -261,11 +268,9 @@ impl Controller for CongestionController {
         } else {
             (self.sent < FIRST_FLIGHT_BYTES).then_some(DuplicationReason::FirstFlight)
         };
-        let overdue = self.tail.take_if(|(sent, _)| {
-            now.saturating_duration_since(*sent + MAX_ACK_DELAY) >= self.model.smoothed_rtt
-        });
+        let overdue = self.tail.take_if(|tail| tail.is_overdue(now, self.model.smoothed_rtt));
         mark_next(TransmitMark {
-            overdue: overdue.map(|(_, mark)| mark.expires),
+            overdue: overdue.map(|tail| tail.unacknowledged()),
             duplication,
             resend: self.resend_mark(now, bytes),
             dscp: self.shared.dscp.load(Relaxed),
@@ -291,7 +296,7 @@ impl Controller for CongestionController {
         rtt: &RttEstimator,
     ) {
         self.model.smoothed_rtt = rtt.get();
-        self.tail.take_if(|(tail_sent, _)| sent > *tail_sent);
+        self.tail = self.tail.and_then(|tail| tail.after_ack(sent));
         self.acked += bytes;
         self.outage.on_ack(now, bytes);
         self.model.on_ack(now, sent, bytes, app_limited);
@@ -371,13 +376,41 @@ mod tests {
             controller.model.smoothed_rtt = Duration::from_millis(40);
             controller.shared.on_write(1800);
             controller.on_sent(now, 1900, 0);
-            let kept = take_mark().resend.unwrap().expires;
+            let kept = take_mark().resend.unwrap().sent;
             controller.on_end_acks(now, in_flight, true, None);
             let overdue = [50, 70, 140].map(|millis| {
                 controller.on_sent(now + Duration::from_millis(millis), 40, 0);
                 take_mark().overdue
             });
-            assert_eq!(overdue, [None, (in_flight > 0).then_some(kept), None]);
+            assert_eq!(overdue, [None, (in_flight > 0).then_some(kept..=kept), None]);
+        }
+    }
+
+    #[test]
+    fn a_probe_repeats_the_unacknowledged_packets_of_a_paced_write() {
+        let now = Instant::now();
+        let at = |millis| now + Duration::from_millis(millis);
+        for (acked, expected) in
+            [(None, vec![0, 6, 12]), (Some(0), vec![6, 12]), (Some(6), vec![12])]
+        {
+            let built = Arc::new(CongestionFactory).build(now, 1200).into_any();
+            let mut controller = built.downcast::<CongestionController>().unwrap();
+            controller.shared.min_rtt_us.store(40_000, Relaxed);
+            controller.model.smoothed_rtt = Duration::from_millis(40);
+            controller.shared.on_write(3000);
+            // the last one is an ACK
+            let transmits = [(0, 1200), (6, 1200), (12, 700), (20, 40)];
+            for (millis, bytes) in transmits {
+                controller.on_sent(at(millis), bytes, 0);
+            }
+            if let Some(millis) = acked {
+                controller.tail = controller.tail.unwrap().after_ack(at(millis));
+            }
+            controller.on_sent(at(90), 40, 0);
+            let overdue = take_mark().overdue.unwrap();
+            let mut repeated = transmits.map(|(millis, _)| millis).to_vec();
+            repeated.retain(|millis| overdue.contains(&at(*millis)));
+            assert_eq!(repeated, expected);
         }
     }
 

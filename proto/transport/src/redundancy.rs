@@ -6,6 +6,7 @@
 
 use arc_swap::ArcSwapOption;
 use std::cell::Cell;
+use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -37,8 +38,8 @@ pub(crate) struct TransmitMark {
     pub(crate) duplication: Option<DuplicationReason>,
     /// What is sent again after a failover.
     pub(crate) resend: Option<ResendMark>,
-    /// The expiry of a kept transmit that follows it, because its ACK is overdue.
-    pub(crate) overdue: Option<Instant>,
+    /// The kept transmits from these times follow it, because their ACK is overdue.
+    pub(crate) overdue: Option<RangeInclusive<Instant>>,
     /// Its DSCP, or 0.
     pub(crate) dscp: u8,
     /// Where to keep it, if it closes its connection.
@@ -53,6 +54,7 @@ pub(crate) type ClosePacket = ArcSwapOption<Vec<u8>>;
 pub(crate) struct ResendMark {
     /// The datagrams that hold its first so many bytes.
     pub(crate) bytes: u64,
+    pub(crate) sent: Instant,
     pub(crate) expires: Instant,
 }
 

@@ -9,6 +9,7 @@ use crate::redundancy::ResendMark;
 use causeway_wire::Cid;
 use quinn_udp::{EcnCodepoint, Transmit};
 use std::collections::VecDeque;
+use std::ops::RangeInclusive;
 use std::sync::{MutexGuard, PoisonError};
 use std::time::Instant;
 
@@ -21,6 +22,7 @@ struct KeptTransmit {
     ecn: Option<EcnCodepoint>,
     datagram_size: usize,
     contents: Box<[u8]>,
+    sent: Instant,
     expires: Instant,
 }
 
@@ -66,32 +68,41 @@ impl Inner {
         transmit: &Transmit<'_>,
         destination: Cid,
         datagram_size: usize,
-        ResendMark { bytes, expires }: ResendMark,
+        ResendMark { bytes, sent, expires }: ResendMark,
     ) {
         let marked = usize::try_from(bytes).map(|bytes| bytes.next_multiple_of(datagram_size));
         let length = transmit.contents.len().min(marked.unwrap_or(usize::MAX));
         let ecn = transmit.ecn;
         let contents = transmit.contents[..length].into();
-        self.kept().push(KeptTransmit { destination, ecn, datagram_size, contents, expires });
+        let kept = KeptTransmit { destination, ecn, datagram_size, contents, sent, expires };
+        self.kept().push(kept);
     }
 
-    /// Repeats one transmit, like TCP's tail loss probe (RFC 8985). quinn's probes carry no stream
-    /// data, so the repair would take another round trip.
-    pub(super) fn repeat_overdue(&self, id: Cid, expires: Instant, hop: &NextHop, dscp: u8) {
+    /// Repeats the transmits from the times `sent`, like TCP's tail loss probe (RFC 8985). quinn's
+    /// probes carry no stream data, so the repair would take another round trip.
+    pub(super) fn repeat_overdue(
+        &self,
+        id: Cid,
+        sent: &RangeInclusive<Instant>,
+        hop: &NextHop,
+        dscp: u8,
+    ) {
         let all = self.kept();
-        let found = all.queue.iter().find(|kept| kept.expires == expires && kept.destination == id);
-        let Some(KeptTransmit { ecn, datagram_size, contents, .. }) = found else { return };
-        let copy = Transmit {
-            destination: hop.addr,
-            ecn: *ecn,
-            contents,
-            segment_size: None,
-            src_ip: None,
-        };
-        if self.redundancy.try_take(contents.len(), Instant::now())
-            && let Ok(true) = self.send_to_hop(&copy, hop, *datagram_size, dscp)
-        {
-            self.count_sent(hop, contents.len().div_ceil(*datagram_size) as u64, contents.len());
+        let overdue = all.queue.iter().filter(|it| it.destination == id && sent.contains(&it.sent));
+        for KeptTransmit { ecn, datagram_size, contents, .. } in overdue {
+            let copy = Transmit {
+                destination: hop.addr,
+                ecn: *ecn,
+                contents,
+                segment_size: None,
+                src_ip: None,
+            };
+            if self.redundancy.try_take(contents.len(), Instant::now())
+                && let Ok(true) = self.send_to_hop(&copy, hop, *datagram_size, dscp)
+            {
+                let datagrams = contents.len().div_ceil(*datagram_size) as u64;
+                self.count_sent(hop, datagrams, contents.len());
+            }
         }
     }
 
@@ -145,6 +156,7 @@ mod tests {
                 ecn: None,
                 datagram_size: 1000,
                 contents: vec![0; 10_000].into(),
+                sent: start,
                 expires: at(millis),
             });
         }

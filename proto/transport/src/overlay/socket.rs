@@ -182,8 +182,8 @@ impl Inner {
         if self.send_to_hop(transmit, hop, size, mark.dscp)? {
             self.count_sent(hop, datagrams, contents.len());
         }
-        if let Some(expires) = mark.overdue {
-            self.repeat_overdue(id, expires, hop, mark.dscp);
+        if let Some(sent) = &mark.overdue {
+            self.repeat_overdue(id, sent, hop, mark.dscp);
         }
         if let Some(resend) = mark.resend {
             self.keep(transmit, id, size, resend);
