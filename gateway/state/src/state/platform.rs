@@ -52,7 +52,9 @@ impl PlatformState {
     /// Reads the closed ports of `workloads` again. Returns whether any has changed.
     fn update_closed(&mut self, presence: &PresenceTracker, workloads: &[WorkloadId]) -> bool {
         let rows = workloads.iter().map(|id| (*id, presence.get(*id).map(|one| &**one.row)));
-        self.closed.update(&self.inventory, rows)
+        let is_attached = |id: &WorkloadId| presence.get(*id).is_some_and(|one| one.row.attached);
+        let has_sidecar = |ip| self.workloads.at(ip).iter().any(is_attached);
+        self.closed.update(&self.inventory, rows, has_sidecar)
     }
 }
 
@@ -126,10 +128,11 @@ impl PlatformMirror {
             for present in live.presence.workloads() {
                 workloads.set(present.row.workload, present.row.addresses().collect());
             }
-            let mut closed = ClosedSocketTable::default();
-            let rows = live.presence.workloads().map(|one| (one.row.workload, Some(&**one.row)));
-            closed.update(&inventory, rows);
-            PlatformState { inventory, workloads, closed }
+            let closed = ClosedSocketTable::default();
+            let mut platform = PlatformState { inventory, workloads, closed };
+            let all: Vec<_> = live.presence.workloads().map(|one| one.row.workload).collect();
+            platform.update_closed(&live.presence, &all);
+            platform
         });
         let names = table.platform.as_ref().map(|platform| platform.inventory.service_names());
         drop((table, live));
@@ -197,6 +200,14 @@ impl PlatformMirror {
             }
             let has_closed_sockets = platform.update_closed(presence, &changed);
             InventoryChange { addresses, has_closed_sockets, ..InventoryChange::default() }
+        });
+    }
+
+    /// Records that the sidecar of an instance will not return.
+    pub(super) fn handle_death(&self, workload: WorkloadId) {
+        self.edit(|platform, _| {
+            let has_closed_sockets = platform.closed.handle_death(workload);
+            InventoryChange { has_closed_sockets, ..InventoryChange::default() }
         });
     }
 

@@ -53,6 +53,7 @@ async fn check(state: GatewayState, workload: WorkloadId, earlier: LivenessCheck
         state.workloads.deaths.lock().handle_observation(Instant::now(), workload, observed);
     if let Some(proof) = proof {
         tracing::debug!(%workload, cause = ?proof, "a sidecar is dead: telling its peers");
+        state.platform.handle_death(workload);
         state.changes.notify(StateChange::WorkloadGone(workload));
     }
     let mut ended = state.workloads.deaths.lock().end_wait(Instant::now(), workload);

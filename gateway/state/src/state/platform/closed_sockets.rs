@@ -2,18 +2,28 @@
 
 use super::runs_in;
 use causeway_inventory::Inventory;
-use causeway_model::WorkloadId;
+use causeway_model::{Health, Transport, WorkloadId};
 use causeway_presence::WorkloadRow;
 use causeway_wire::addresses::MAX_CLOSED_SOCKETS;
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 #[derive(Default)]
 pub(in crate::state) struct ClosedSocketTable {
-    by_workload: BTreeMap<WorkloadId, Vec<SocketAddr>>,
+    attached: BTreeMap<WorkloadId, InstanceSockets>,
+    /// Sidecars that have left an instance which still has its addresses.
+    departed: BTreeMap<WorkloadId, InstanceSockets>,
     /// Sessions keep the version that they have sent.
     pub(in crate::state) all: Arc<BTreeSet<SocketAddr>>,
+}
+
+/// The TCP sockets that one sidecar serves for headless services.
+struct InstanceSockets {
+    instance: Arc<str>,
+    served: Vec<SocketAddr>,
+    closed: Vec<SocketAddr>,
+    is_draining: bool,
 }
 
 impl ClosedSocketTable {
@@ -22,37 +32,166 @@ impl ClosedSocketTable {
         &mut self,
         inventory: &Inventory,
         rows: impl Iterator<Item = (WorkloadId, Option<&'a WorkloadRow>)>,
+        has_sidecar: impl Fn(IpAddr) -> bool,
     ) -> bool {
         let mut has_changed = false;
         for (workload, row) in rows {
-            let now = row.map(|row| closed_sockets(inventory, row)).unwrap_or_default();
-            has_changed |= self.by_workload.remove(&workload).unwrap_or_default() != now;
-            if !now.is_empty() {
-                self.by_workload.insert(workload, now);
-            }
+            has_changed |= match row {
+                Some(row) if row.attached => {
+                    self.set(workload, InstanceSockets::of(inventory, row))
+                }
+                _ => self.depart(workload),
+            };
         }
-        if has_changed {
-            let all = self.by_workload.values().flatten().take(MAX_CLOSED_SOCKETS);
-            self.all = Arc::new(all.copied().collect());
-        }
+        self.departed.retain(|_, former| {
+            let mut ips = former.served.iter().map(SocketAddr::ip);
+            let is_vacant = ips.all(|ip| former.is_alone_at(inventory, ip) && !has_sidecar(ip));
+            has_changed |= !is_vacant && !former.closed.is_empty();
+            is_vacant
+        });
+        has_changed && self.collect()
+    }
+
+    /// Closes all sockets of a dead sidecar. Returns whether the result has changed.
+    pub(super) fn handle_death(&mut self, workload: WorkloadId) -> bool {
+        let Some(former) = self.departed.get_mut(&workload) else { return false };
+        former.closed.clone_from(&former.served);
+        self.collect()
+    }
+
+    /// Returns whether the closed sockets of `workload` have changed.
+    fn set(&mut self, workload: WorkloadId, now: Option<InstanceSockets>) -> bool {
+        let before = self.attached.remove(&workload).map(|one| one.closed).unwrap_or_default();
+        let Some(now) = now else { return !before.is_empty() };
+        let has_changed = before != now.closed;
+        self.attached.insert(workload, now);
         has_changed
+    }
+
+    /// The same for a sidecar that no gateway is connected to.
+    fn depart(&mut self, workload: WorkloadId) -> bool {
+        let Some(mut former) = self.attached.remove(&workload) else { return false };
+        // It may only have lost its gateways, and then nobody would report an opening.
+        let has_opened = !former.is_draining && !std::mem::take(&mut former.closed).is_empty();
+        self.departed.insert(workload, former);
+        has_opened
+    }
+
+    fn collect(&mut self) -> bool {
+        let sidecars = self.attached.values().chain(self.departed.values());
+        let closed = sidecars.flat_map(|one| &one.closed).take(MAX_CLOSED_SOCKETS);
+        let before = std::mem::replace(&mut self.all, Arc::new(closed.copied().collect()));
+        before != self.all
     }
 }
 
-/// Only addresses that the platform confirms count, so a workload cannot close another's ports.
-fn closed_sockets(inventory: &Inventory, row: &WorkloadRow) -> Vec<SocketAddr> {
-    if !row.attached {
-        return Vec::new();
+impl InstanceSockets {
+    /// Only addresses that the platform confirms count, so a workload cannot close another's ports.
+    fn of(inventory: &Inventory, row: &WorkloadRow) -> Option<Self> {
+        // only rows with defaults 0.3 have it
+        row.instance?;
+        let own_at = |ip| inventory.instances_at(ip).find(|instance| runs_in(row, instance));
+        let instance = row.addresses().find_map(own_at)?;
+        let mut served = Vec::new();
+        let mut closed = Vec::new();
+        for service in &row.services {
+            // a headless service has the ports of its instances
+            if !inventory.service(&service.name).is_some_and(|one| one.addresses.is_empty()) {
+                continue;
+            }
+            let keys = service.ports.iter().map(|port| port.key());
+            let tcp = keys.filter(|key| key.transport == Transport::Tcp);
+            let ports: Vec<u16> = tcp.map(|key| key.port).collect();
+            let closed_ports = row.closed_ports_of(&service.name);
+            for ip in row.addresses().filter(|ip| own_at(*ip).is_some()) {
+                served.extend(ports.iter().map(|port| SocketAddr::new(ip, *port)));
+                closed.extend(closed_ports.iter().map(|port| SocketAddr::new(ip, *port)));
+            }
+        }
+        let is_draining = row.services.iter().all(|one| one.health == Health::Draining);
+        let instance = Arc::clone(&instance.name);
+        (!served.is_empty()).then_some(Self { instance, served, closed, is_draining })
     }
-    let mut sockets = Vec::new();
-    for (name, port) in &row.closed_ports {
-        // a headless service has the ports of its instances
-        if inventory.service(name).is_some_and(|service| service.addresses.is_empty()) {
-            let own = row
-                .addresses()
-                .filter(|ip| inventory.instances_at(*ip).any(|instance| runs_in(row, instance)));
-            sockets.extend(own.map(|ip| SocketAddr::new(ip, *port)));
+
+    fn is_alone_at(&self, inventory: &Inventory, ip: IpAddr) -> bool {
+        inventory.instances_at(ip).map(|instance| &instance.name).eq([&self.instance])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use causeway_inventory::MeshOffers;
+    use causeway_model::{InstanceDigest, Locality, PortSet};
+    use causeway_presence::WorkloadService;
+    use serde_json::{Value, json};
+
+    const SIDECAR: WorkloadId = WorkloadId(1);
+
+    fn apply(inventory: &mut Inventory, update: Value) {
+        inventory.apply(serde_json::from_value(update).unwrap(), |_| MeshOffers::default());
+    }
+
+    fn pod() -> Value {
+        json!({ "namespace": "shop", "account": "db", "node": "n", "addresses": ["10.1.0.7"] })
+    }
+
+    /// The state after a sidecar with `health` has reported a closed port and left.
+    fn after_exit(health: Health) -> (Inventory, ClosedSocketTable) {
+        let mut inventory = Inventory::new("phx.mesh".parse().unwrap());
+        let all = json!({ "services": { "db.shop": {} }, "instances": { "shop/db-0": pod() } });
+        apply(&mut inventory, all);
+        let name = || "db.shop".parse().unwrap();
+        let ports = ["5432/tcp", "8008/http", "53/udp"].map(|port| port.parse().unwrap());
+        let ports = PortSet::try_from(Vec::from(ports)).unwrap();
+        let row = WorkloadRow {
+            workload: SIDECAR,
+            identity: "spiffe://phx.mesh/ns/shop/sa/db".parse().unwrap(),
+            services: vec![WorkloadService { name: name(), ports, health }],
+            locality: Locality { region: "r".into(), zone: "z".into() },
+            weight: 1,
+            overlay: vec!["10.1.0.7:7448".parse().unwrap()],
+            release: String::new(),
+            svid_key: [1; 32],
+            older_keys: Box::default(),
+            seq: 0,
+            attached: true,
+            member: None,
+            closed_ports: Box::new([(name(), 5432)]),
+            instance: Some(InstanceDigest::of("shop/db-0")),
+        };
+        let mut table = ClosedSocketTable::default();
+        assert!(table.update(&inventory, [(SIDECAR, Some(&row))].into_iter(), |_| true));
+        assert_eq!(*table.all, BTreeSet::from(["10.1.0.7:5432".parse().unwrap()]));
+        table.update(&inventory, [(SIDECAR, None)].into_iter(), |_| false);
+        (inventory, table)
+    }
+
+    #[test]
+    fn ports_stay_closed_after_a_drain_and_all_close_with_the_death_of_the_sidecar() {
+        let ports =
+            |table: &ClosedSocketTable| Vec::from_iter(table.all.iter().map(|it| it.port()));
+        for (health, closed) in [(Health::Draining, vec![5432]), (Health::Unhealthy, vec![])] {
+            let (_, mut table) = after_exit(health);
+            assert_eq!(ports(&table), closed);
+            assert!(table.handle_death(SIDECAR));
+            assert_eq!(ports(&table), [5432, 8008]);
         }
     }
-    sockets
+
+    #[test]
+    fn they_open_with_the_next_sidecar_or_owner_of_the_address() {
+        for (instances, has_sidecar, closed) in [
+            (json!({}), false, 1),
+            (json!({}), true, 0),
+            (json!({ "shop/db-0": null }), false, 0),
+            (json!({ "shop/db-1": pod() }), false, 0),
+            (json!({ "shop/db-0": null, "shop/db-1": pod() }), false, 0),
+        ] {
+            let (mut inventory, mut table) = after_exit(Health::Draining);
+            apply(&mut inventory, json!({ "instances": instances }));
+            let has_changed = table.update(&inventory, std::iter::empty(), |_| has_sidecar);
+            assert_eq!((table.all.len(), has_changed), (closed, closed == 0), "{instances}");
+        }
+    }
 }
