@@ -152,9 +152,9 @@ pub(super) fn policy(
         // then exported never appears unrestricted
         let exports = BTreeMap::clone(&control.exported().borrow());
         let assignments = assigned.iter().flat_map(|assigned| &assigned.services);
-        let other_ports = assignments.filter(|one| one.marks_complete()).map(|one| &one.name);
-        let mut own_rules =
-            known_rules(served.keys().chain(other_ports), &control.access().borrow());
+        // a service that returns has open calls before it is served again
+        let own_services = served.keys().chain(assignments.map(|one| &one.name));
+        let mut own_rules = known_rules(own_services, &control.access().borrow());
         let backends = control.backend_policies();
         let mut rules: BTreeMap<_, _> =
             backends.borrow().values().map(|(_, access)| service_rules(access)).collect();
