@@ -18,8 +18,8 @@ pub(crate) use report::HealthCallback;
 
 use crate::config::{HealthCheck, HealthCheckKind, ServeSpec, SidecarConfig};
 use crate::host_ports;
-use crate::inbound::AppConnector;
-use causeway_model::{Health, Protocol, ServiceName, Transport};
+use crate::inbound::{AppConnector, ClosedPortGuard};
+use causeway_model::{Health, MAX_CLOSED_PORTS, Protocol, ServiceName, Transport};
 use causeway_runtime::clock::next_tick;
 use causeway_runtime::{InSpan, Readiness, ReadyGuard, Tasks, log_span};
 use check::{HealthCheckMethod, HealthCheckOutcome};
@@ -100,6 +100,10 @@ impl RefusingPorts {
         Self(join_all(tried).await.into_iter().flatten().collect())
     }
 
+    pub(crate) fn to_vec(&self) -> Vec<(ServiceName, u16)> {
+        self.0.iter().take(MAX_CLOSED_PORTS).cloned().collect()
+    }
+
     fn contains(&self, serve: &ServeSpec) -> bool {
         self.0.contains(&(serve.service.clone(), serve.port.port))
     }
@@ -151,7 +155,11 @@ pub(crate) fn start(
         let service = target.service.clone();
         let port = target.port;
         let span = move || log_span!("health", %service, port);
-        let task = HealthCheckTask { index, target, app: app.clone(), report: Arc::clone(&report) };
+        // before the service is registered, or clients would find the port open at first
+        let is_closed = !target.schedule.is_active() && !target.state.is_healthy();
+        let closed = is_closed.then(|| app.closed_ports.add(&target.service, port));
+        let report = Arc::clone(&report);
+        let task = HealthCheckTask { index, target, app: app.clone(), report, closed };
         tasks.spawn(name, task.run(first, tasks.token()).in_span(span));
     }
 }
@@ -220,6 +228,8 @@ struct HealthCheckTask {
     target: CheckedPort,
     app: AppConnector,
     report: Arc<HealthReporter>,
+    /// Set while the port refuses connections.
+    closed: Option<ClosedPortGuard>,
 }
 
 impl HealthCheckTask {
@@ -239,7 +249,6 @@ impl HealthCheckTask {
                 "the application is not listening yet: the service is unhealthy until it is"
             );
         }
-        let mut closed = None;
         let mut not_before = Instant::now();
         loop {
             let is_routine = self.target.method == HealthCheckMethod::SocketTable
@@ -272,9 +281,10 @@ impl HealthCheckTask {
             };
             drop(first.take());
             if result != HealthCheckResult::Refused {
-                closed = None;
-            } else if closed.is_none() {
-                closed = Some(self.app.closed_ports.add(&self.target.service, self.target.port));
+                self.closed = None;
+            } else if self.closed.is_none() {
+                let CheckedPort { service, port, .. } = &self.target;
+                self.closed = Some(self.app.closed_ports.add(service, *port));
             }
             let healthy = self.target.state.is_healthy();
             wait = self.target.schedule.next_delay(result, healthy, rand::random());

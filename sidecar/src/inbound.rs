@@ -37,7 +37,7 @@ mod stream_request;
 mod udp;
 mod unmeshed_caller;
 
-pub(crate) use application::AppConnector;
+pub(crate) use application::{AppConnector, ClosedPortGuard};
 pub(crate) use end_user::EndUserVerifier;
 pub(crate) use identity_limit::IdentityCounts;
 pub(crate) use load::ApplicationLoad;

@@ -184,6 +184,9 @@ impl AssignmentFollower {
             &checks,
             &self.readiness,
         );
+        if self.app.reports_closed_ports {
+            self.app.closed_ports.report_now(&self.control);
+        }
         self.register(assignment, next);
         let names: Vec<String> = services(next).keys().map(ToString::to_string).collect();
         tracing::info!(

@@ -191,6 +191,9 @@ async fn start(
         ..ControlConfig::default()
     };
     let control = ControlClient::start(joined, endpoint.clone(), &overlay, control_config, &tasks);
+    if config.member.is_some() {
+        control.report_closed_ports(refusing.to_vec());
+    }
     tasks.spawn_critical("registration", registration(control.status(), registered, tasks.token()));
     addresses::keep_closed(closed, &control, &tasks);
     addresses::wait_for_placement(&config, &control).await;

@@ -310,6 +310,8 @@ async fn a_closed_port_is_unhealthy_from_the_start() {
     let app = AppConnector::new(&config);
     let tasks = Tasks::new();
     start(&config, &app, &refusing, tell, &HealthMetrics::default(), &tasks, &Readiness::new());
+    // no check has run yet
+    assert_eq!(app.closed_ports.all(), [(service(), 81)]);
     let _listener = again(closed).await;
     assert_eq!(timeout(SOON, told.recv()).await.unwrap(), Some(Health::Healthy));
     tasks.cancel();

@@ -15,6 +15,7 @@ use causeway_model::{PortKey, ServiceName, Transport};
 use causeway_wire::CloseCode;
 use client_source::ClientSourceDialer;
 use closed_ports::ClosedApplicationPorts;
+pub(crate) use closed_ports::ClosedPortGuard;
 use outside_servers::OutsideServers;
 use rustc_hash::FxHashMap;
 use std::collections::BTreeMap;

@@ -74,8 +74,8 @@ impl DataPathBuilder<'_> {
         let membership = Arc::new(self.membership(&discovery));
         self.tasks.spawn_critical("trust", membership.trust.clone().run(self.tasks.token()));
         let app = AppConnector::new(self.config);
-        self.exchange_closed_ports(&app);
         let checked = self.check_health(&app, all);
+        self.exchange_closed_ports(&app);
         let spare = SpareWindows::new(&self.config.transport);
         all.registry(|registry| spare.bulk.register(registry));
         let routing = self.routing(&discovery);

@@ -22,9 +22,19 @@ impl ClosedApplicationPorts {
         let mut ports = self.0.subscribe();
         ports.mark_changed();
         while ports.changed().await.is_ok() {
-            let first = ports.borrow_and_update().iter().take(MAX_CLOSED_PORTS).cloned().collect();
-            control.report_closed_ports(first);
+            self.report_now(&control);
         }
+    }
+
+    pub(crate) fn report_now(&self, control: &ControlClient) {
+        // held while reporting, so that an older list cannot replace a newer one
+        let ports = self.0.borrow();
+        control.report_closed_ports(ports.iter().take(MAX_CLOSED_PORTS).cloned().collect());
+    }
+
+    #[cfg(test)]
+    pub(crate) fn all(&self) -> Vec<(ServiceName, u16)> {
+        self.0.borrow().clone()
     }
 }
 
