@@ -4,7 +4,9 @@
 mod bindings;
 mod exposure_check;
 
-pub(crate) use bindings::{BindingHistory, port_bindings};
+pub(crate) use bindings::BindingHistory;
+#[cfg(test)]
+pub(crate) use bindings::port_bindings;
 pub(crate) use exposure_check::watch_exposure;
 
 use crate::config::{ServeSpec, SidecarConfig, services};
@@ -257,6 +259,24 @@ mod tests {
         assert_eq!([known(None), known(Some(vec![]))], [(false, 0); 2]);
         assert_eq!(known(Some(vec![web.clone()])), (false, 1));
         assert_eq!(known(Some(vec![web, service("causeway-workload.shop", &[])])), (true, 1));
+    }
+
+    #[test]
+    fn a_service_that_leaves_and_returns_has_its_rules_at_every_step() {
+        let text = "state-dir = \"s\"\ninstance = \"pod\"";
+        let config = SidecarConfig::from_toml("x".as_ref(), text, Default::default()).unwrap();
+        let db = service("db.shop", &[("5432", 5432)]);
+        let assigned = Assigned { services: vec![db.clone()], ..Assigned::default() };
+        let specs = merge_assigned(&[], &assigned);
+        let rules_of = |name: &ServiceName| Some((name.clone(), Default::default()));
+        let mut history = BindingHistory::default();
+        for (is_assigned, is_served) in [(true, true), (false, true), (false, false), (true, false)]
+        {
+            let served = if is_served { &specs[..] } else { &[] };
+            let mut rules = BTreeMap::new();
+            history.bind(&config, served, is_assigned.then_some(&assigned), &mut rules, rules_of);
+            assert!(rules.contains_key(&db.name), "assigned {is_assigned}, served {is_served}");
+        }
     }
 
     #[test]

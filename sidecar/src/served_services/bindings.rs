@@ -1,8 +1,10 @@
 //! Lists the services that lead to each port of the application, for authorization.
 
 use crate::config::{ServeSpec, SidecarConfig};
-use causeway_policy::{PortBinding, PortBindings};
+use causeway_model::ServiceName;
+use causeway_policy::{AccessRules, PortBinding, PortBindings};
 use causeway_wire::control::Assigned;
+use std::collections::{BTreeMap, BTreeSet};
 
 const MAX_FORMER_BINDINGS: usize = 1024;
 
@@ -11,8 +13,28 @@ const MAX_FORMER_BINDINGS: usize = 1024;
 pub(crate) struct BindingHistory(Vec<PortBinding>);
 
 impl BindingHistory {
+    /// The current and former bindings. Adds the known access rules of their services to `rules`.
+    pub(crate) fn bind(
+        &mut self,
+        config: &SidecarConfig,
+        served: &[ServeSpec],
+        assigned: Option<&Assigned>,
+        rules: &mut BTreeMap<ServiceName, AccessRules>,
+        rules_of: impl Fn(&ServiceName) -> Option<(ServiceName, AccessRules)>,
+    ) -> PortBindings {
+        let mut own: BTreeSet<_> = served.iter().map(|spec| &spec.service).collect();
+        // a service that returns has open calls before it is served again
+        own.extend(assigned.iter().flat_map(|all| &all.services).map(|one| &one.name));
+        rules.extend(own.into_iter().filter_map(&rules_of));
+        let active = served.iter().filter(|spec| rules.contains_key(&spec.service));
+        let mut application = port_bindings(config, active, assigned);
+        application.former = self.update(&application.bindings);
+        rules.extend(application.former.iter().filter_map(|one| rules_of(&one.service)));
+        application
+    }
+
     /// Records the `current` bindings, and returns the former ones.
-    pub(crate) fn update(&mut self, current: &[PortBinding]) -> Vec<PortBinding> {
+    fn update(&mut self, current: &[PortBinding]) -> Vec<PortBinding> {
         let mut former = std::mem::take(&mut self.0);
         former.retain(|binding| !current.contains(binding));
         former.truncate(MAX_FORMER_BINDINGS);

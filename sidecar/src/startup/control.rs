@@ -5,10 +5,9 @@ use crate::config::{SidecarConfig, services};
 use crate::inbound::SilenceHold;
 use crate::names::ServiceWatch;
 use crate::peer::{InstanceDiscovery, TrustMonitor, own_addresses};
-use crate::served_services::{BindingHistory, ServedPorts, port_bindings};
+use crate::served_services::{BindingHistory, ServedPorts};
 use causeway_control::{
-    ControlClient, ControlStatus, PlacementStatus, RegistrationError, ServedPolicies,
-    ServiceSubscription,
+    ControlClient, ControlStatus, PlacementStatus, RegistrationError, ServiceSubscription,
 };
 use causeway_model::{ClusterId, ServiceName, WorkloadId};
 use causeway_policy::{AccessRules, InboundPolicy};
@@ -110,14 +109,6 @@ pub(super) async fn registration(
     }
 }
 
-/// The access rules of each served service whose policies are known.
-fn known_rules<'a>(
-    served: impl Iterator<Item = &'a ServiceName>,
-    access: &ServedPolicies,
-) -> BTreeMap<ServiceName, AccessRules> {
-    served.filter_map(|service| access.get(service)).map(service_rules).collect()
-}
-
 fn service_rules(entry: &ServiceAccess) -> (ServiceName, AccessRules) {
     let policies = entry.policies.iter().map(|(name, policy)| (name, policy));
     let clusters = Arc::new(entry.clusters.iter().cloned().collect());
@@ -151,19 +142,13 @@ pub(super) fn policy(
         // read in the reverse of the order gateways send them, so a service that is restricted and
         // then exported never appears unrestricted
         let exports = BTreeMap::clone(&control.exported().borrow());
-        let assignments = assigned.iter().flat_map(|assigned| &assigned.services);
-        // a service that returns has open calls before it is served again
-        let own_services = served.keys().chain(assignments.map(|one| &one.name));
-        let mut own_rules = known_rules(own_services, &control.access().borrow());
         let backends = control.backend_policies();
         let mut rules: BTreeMap<_, _> =
             backends.borrow().values().map(|(_, access)| service_rules(access)).collect();
-        rules.append(&mut own_rules);
-        let active = specs.iter().filter(|spec| rules.contains_key(&spec.service));
-        let mut application = port_bindings(&config, active, assigned.as_deref());
-        application.former = history.lock().update(&application.bindings);
-        let former = application.former.iter().map(|binding| &binding.service);
-        rules.append(&mut known_rules(former, &control.access().borrow()));
+        let access = control.access().borrow().clone();
+        let rules_of = |service: &ServiceName| access.get(service).map(service_rules);
+        let application =
+            history.lock().bind(&config, &specs, assigned.as_deref(), &mut rules, rules_of);
         Arc::new(
             InboundPolicy::new(own.clone(), served, exports, rules).with_application(application),
         )

@@ -113,25 +113,16 @@ fn an_open_call_outlasts_its_assignment_but_not_a_policy() {
     wait_until(SOON, "the first connection", || echoes(addr));
     let open = echoing(addr);
 
-    let outlast_removal = || {
-        let began = std::time::Instant::now();
-        wait_until(SOON, "the port has long been removed", || {
-            echo(&open).unwrap();
-            began.elapsed().as_secs() >= 4
-        });
-    };
     select(2, json!([]));
-    outlast_removal();
-    select(3, json!([pay]));
-    wait_until(SOON, "the service has returned", || echoes(addr));
-    echo(&open).unwrap();
-
-    select(4, json!([]));
     wait_until(SOON, "new connections fail", || !echoes(addr));
     iad.gateways[0].process.terminate(SOON);
     iad.gateways[0].restart();
     iad.gateways[0].wait_ready();
-    outlast_removal();
+    let restarted = std::time::Instant::now();
+    wait_until(SOON, "the port has long been removed", || {
+        echo(&open).unwrap();
+        restarted.elapsed().as_secs() >= 4
+    });
     deny_all(&mesh);
     println!("{:?}", ended(&open));
 }
