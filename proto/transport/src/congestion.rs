@@ -25,7 +25,7 @@ use std::any::Any;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
-use tail::Tail;
+use tail::TailLossProbe;
 
 /// Larger writes count as bulk data.
 const MAX_SMALL_WRITE: usize = 8 << 10;
@@ -166,7 +166,7 @@ struct CongestionController {
     acked: u64,
     is_seeded: bool,
     /// The last small write, while no ACK has told whether it arrived.
-    tail: Option<Tail>,
+    tail: Option<TailLossProbe>,
     /// When the next packet may be sent, while the connection is paced.
     paced_until: Instant,
 }
@@ -238,7 +238,7 @@ impl CongestionController {
         let written = self.shared.small_writes.swap(0, Relaxed).min(MAX_REDUNDANT_IN_FLIGHT);
         if !is_bulk {
             if written > 0 {
-                self.tail.insert(Tail::new(now)).extend(now, bytes, mtu);
+                self.tail.insert(TailLossProbe::new(now)).extend(now, bytes, mtu);
             }
             return Some(whole);
         }

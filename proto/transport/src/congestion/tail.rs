@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 /// The transmits of the last small write. A paced connection needs one for each packet.
 #[derive(Clone, Copy)]
-pub(super) struct Tail {
+pub(super) struct TailLossProbe {
     /// The transmits before this time have arrived, or QUIC repairs them.
     first_sent: Instant,
     last_sent: Instant,
@@ -15,7 +15,7 @@ pub(super) struct Tail {
     is_incomplete: bool,
 }
 
-impl Tail {
+impl TailLossProbe {
     pub(super) fn new(now: Instant) -> Self {
         Self { first_sent: now, last_sent: now, bytes: 0, is_incomplete: true }
     }

@@ -88,8 +88,11 @@ impl Inner {
         dscp: u8,
     ) {
         let all = self.kept();
-        let overdue = all.queue.iter().filter(|it| it.destination == id && sent.contains(&it.sent));
-        for KeptTransmit { ecn, datagram_size, contents, .. } in overdue {
+        for kept in &all.queue {
+            if kept.destination != id || !sent.contains(&kept.sent) {
+                continue;
+            }
+            let KeptTransmit { ecn, datagram_size, contents, .. } = kept;
             let copy = Transmit {
                 destination: hop.addr,
                 ecn: *ecn,

@@ -11,15 +11,15 @@ use std::sync::Arc;
 
 #[derive(Default)]
 pub(in crate::state) struct ClosedSocketTable {
-    attached: BTreeMap<WorkloadId, InstanceSockets>,
+    attached: BTreeMap<WorkloadId, HeadlessPodPorts>,
     /// Sidecars that have left an instance which still has its addresses.
-    departed: BTreeMap<WorkloadId, InstanceSockets>,
+    departed: BTreeMap<WorkloadId, HeadlessPodPorts>,
     /// Sessions keep the version that they have sent.
     pub(in crate::state) all: Arc<BTreeSet<SocketAddr>>,
 }
 
 /// The TCP sockets that one sidecar serves for headless services.
-struct InstanceSockets {
+struct HeadlessPodPorts {
     instance: Arc<str>,
     served: Vec<SocketAddr>,
     closed: Vec<SocketAddr>,
@@ -38,7 +38,7 @@ impl ClosedSocketTable {
         for (workload, row) in rows {
             has_changed |= match row {
                 Some(row) if row.attached => {
-                    self.set(workload, InstanceSockets::of(inventory, row))
+                    self.set(workload, HeadlessPodPorts::of(inventory, row))
                 }
                 _ => self.depart(workload),
             };
@@ -60,7 +60,7 @@ impl ClosedSocketTable {
     }
 
     /// Returns whether the closed sockets of `workload` have changed.
-    fn set(&mut self, workload: WorkloadId, now: Option<InstanceSockets>) -> bool {
+    fn set(&mut self, workload: WorkloadId, now: Option<HeadlessPodPorts>) -> bool {
         let before = self.attached.remove(&workload).map(|one| one.closed).unwrap_or_default();
         let Some(now) = now else { return !before.is_empty() };
         let has_changed = before != now.closed;
@@ -85,7 +85,7 @@ impl ClosedSocketTable {
     }
 }
 
-impl InstanceSockets {
+impl HeadlessPodPorts {
     /// Only addresses that the platform confirms count, so a workload cannot close another's ports.
     fn of(inventory: &Inventory, row: &WorkloadRow) -> Option<Self> {
         // only rows with defaults 0.3 have it
@@ -136,6 +136,10 @@ mod tests {
         json!({ "namespace": "shop", "account": "db", "node": "n", "addresses": ["10.1.0.7"] })
     }
 
+    fn ports(table: &ClosedSocketTable) -> Vec<u16> {
+        table.all.iter().map(SocketAddr::port).collect()
+    }
+
     /// The state after a sidecar with `health` has reported a closed port and left.
     fn after_exit(health: Health) -> (Inventory, ClosedSocketTable) {
         let mut inventory = Inventory::new("phx.mesh".parse().unwrap());
@@ -169,8 +173,6 @@ mod tests {
 
     #[test]
     fn ports_stay_closed_after_a_drain_and_all_close_with_the_death_of_the_sidecar() {
-        let ports =
-            |table: &ClosedSocketTable| Vec::from_iter(table.all.iter().map(|it| it.port()));
         for (health, closed) in [(Health::Draining, vec![5432]), (Health::Unhealthy, vec![])] {
             let (_, mut table) = after_exit(health);
             assert_eq!(ports(&table), closed);
