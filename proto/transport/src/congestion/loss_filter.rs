@@ -12,6 +12,8 @@ pub(super) const SMALL_WINDOW_PERCENT: u64 = 3;
 /// The bucket holds this many packets, or this percentage of the window if that is more.
 const BURST_PACKETS: u64 = 8;
 const BURST_PERCENT: u64 = 3;
+/// A round that delivers this many bytes without loss proves that earlier loss was a single burst.
+const LOSS_FREE_BYTES: u64 = 1 << 20;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct LossFilter {
@@ -29,7 +31,8 @@ impl LossFilter {
 
     pub(super) fn end_round(&mut self, delivered: u64, lost: u64) {
         self.delivered = self.delivered * 7 / 8 + delivered;
-        self.lost = self.lost * 7 / 8 + lost;
+        let has_ended = lost == 0 && delivered >= LOSS_FREE_BYTES;
+        self.lost = if has_ended { 0 } else { self.lost * 7 / 8 + lost };
     }
 
     /// Whether loss is above half of the tolerated rate, as when other senders fill the path too.

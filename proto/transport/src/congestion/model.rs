@@ -298,7 +298,8 @@ impl CongestionModel {
             // a first loss is usually that of a probe, so it only removes the queue
             let is_first = self.ceiling > window && self.min_rtt != Duration::MAX;
             let kept = if is_first {
-                bytes_in(self.bandwidth(), self.min_rtt) * 19 / 20
+                let whole = bytes_in(self.bandwidth(), self.min_rtt);
+                if self.loss.is_elevated() { whole * 19 / 20 } else { whole }
             } else if self.loss.is_elevated() {
                 // with a milder decrease, shares stay unequal and cubic starves
                 0

@@ -20,6 +20,29 @@ fn random_loss_does_not_reduce_the_goodput() {
 }
 
 #[test]
+fn a_long_path_stays_full_although_each_probe_overflows_its_queue() {
+    let mut link = Bottleneck::new(33 * MS, 0.0);
+    link.rtt = 200 * MS;
+    link.run(5_000 * MS);
+    let usage = link.run(30_000 * MS);
+    assert!(usage.goodput >= 97 && usage.lost <= 2, "{usage:?}");
+}
+
+#[test]
+fn a_large_window_recovers_within_seconds_from_a_burst_of_loss() {
+    let mut link = Bottleneck::new(33 * MS, 0.0);
+    link.rtt = 200 * MS;
+    link.run(5_000 * MS);
+    for _ in 0..2 {
+        link.model.on_loss(link.now, link.now, link.model.window() / 2);
+        link.run(400 * MS);
+    }
+    link.run(3_000 * MS);
+    let usage = link.run(2_000 * MS);
+    assert!(usage.goodput >= 95, "{usage:?}");
+}
+
+#[test]
 fn large_packets_get_no_more_window_than_their_path_needs() {
     let window = |(mtu, rtt)| {
         let now = std::time::Instant::now();
