@@ -4,7 +4,7 @@
 mod bindings;
 mod exposure_check;
 
-pub(crate) use bindings::BindingHistory;
+pub(crate) use bindings::BindingSources;
 #[cfg(test)]
 pub(crate) use bindings::port_bindings;
 pub(crate) use exposure_check::watch_exposure;
@@ -269,12 +269,16 @@ mod tests {
         let assigned = Assigned { services: vec![db.clone()], ..Assigned::default() };
         let specs = merge_assigned(&[], &assigned);
         let rules_of = |name: &ServiceName| Some((name.clone(), Default::default()));
-        let mut history = BindingHistory::default();
+        let mut history = causeway_control::AssignmentHistory::default();
+        history.record(&assigned);
         for (is_assigned, is_served) in [(true, true), (false, true), (false, false), (true, false)]
         {
             let served = if is_served { &specs[..] } else { &[] };
             let mut rules = BTreeMap::new();
-            history.bind(&config, served, is_assigned.then_some(&assigned), &mut rules, rules_of);
+            let assigned = is_assigned.then_some(&assigned);
+            let defaults = Default::default();
+            BindingSources { config: &config, served, assigned, history: &history, defaults }
+                .bind(&mut rules, rules_of);
             assert!(rules.contains_key(&db.name), "assigned {is_assigned}, served {is_served}");
         }
     }

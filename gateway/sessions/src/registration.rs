@@ -112,10 +112,8 @@ pub(crate) fn services_with_calls(
 ) -> BTreeSet<ServiceName> {
     let catalog = replica.catalog();
     let may_read = |name: &&ServiceName| match sidecar.identity.role() {
-        // the policies of its namespace still apply after the service is deleted
-        SpiffeRole::Workload { namespace, .. } if catalog.service(name).is_none() => {
-            namespace == *name.namespace()
-        }
+        // the policies of its namespace still apply after the service is deleted or created again
+        SpiffeRole::Workload { namespace, .. } if namespace == *name.namespace() => true,
         _ => catalog.may_serve(&sidecar.identity, name).is_ok(),
     };
     // one place is for the ports without a service

@@ -144,7 +144,7 @@ impl InboundPolicy {
             let allows = |caller| self.decide(caller, &binding.service, &operation).is_allowed();
             binding.port.protocol == Protocol::Udp && !anyone.iter().all(allows)
         };
-        let restricted = self.application.bindings.iter().filter(is_restricted);
+        let restricted = self.application.protecting().filter(is_restricted);
         restricted.map(|binding| binding.application).collect()
     }
 

@@ -55,6 +55,7 @@ use crate::access_policies::ServedPolicies;
 use crate::bootstrap::JoinedSidecar;
 use crate::config::ControlConfig;
 use crate::routes::RouteCache;
+use crate::store::AssignmentHistory;
 use crate::sync::send_if_changed;
 use causeway_identity::{BundleStore, SvidSource};
 use causeway_model::ingress::IngressEntries;
@@ -231,6 +232,11 @@ impl ControlClient {
     /// until an assignment is received.
     pub fn assigned(&self) -> watch::Receiver<Option<Arc<Assigned>>> {
         self.shared.config.published.assigned.subscribe()
+    }
+
+    /// The ports that were assigned so far. It is never older than [`Self::assigned`].
+    pub fn assignment_history(&self) -> watch::Receiver<Arc<AssignmentHistory>> {
+        self.shared.config.published.history.subscribe()
     }
 
     /// The configuration that a platform controller assigned to this ingress.

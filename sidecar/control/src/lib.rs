@@ -46,3 +46,4 @@ pub use error::BootstrapError;
 pub use metrics::ClientMetrics;
 pub use routes::{CachedRoute, RouteCache};
 pub use state_dir::{StateDirError, has_identity, saved_address_summary, saved_egress_policies};
+pub use store::{AssignmentHistory, RecordedPort};

@@ -3,12 +3,14 @@
 //! Every value is a [`Versioned`], which applies the only acceptance rule,
 //! [`Version::may_replace`]. [`Incarnations`] decides which incarnation is the current one.
 
+mod assignment_history;
 mod incarnations;
 mod platform_value;
 mod received_policies;
 mod service_table;
 mod versioned;
 
+pub use assignment_history::{AssignmentHistory, RecordedPort};
 pub(crate) use incarnations::{GatewayOrigin, IncarnationError, Incarnations, Succession};
 pub(crate) use platform_value::{PLATFORM_GRACE, PlatformValue};
 pub(crate) use received_policies::{MissedChange, ReceivedPolicies};
@@ -49,6 +51,7 @@ pub(crate) struct ConfigStore {
     pub(crate) exports: ServiceTable<BTreeSet<TrustDomain>>,
     pub(crate) routes: ServiceTable<Arc<Vec<CachedRoute>>>,
     pub(crate) assigned: PlatformValue<Arc<Assigned>>,
+    pub(crate) history: Arc<AssignmentHistory>,
     pub(crate) placement: PlatformValue<Placement>,
     pub(crate) ingress: PlatformValue<Arc<IngressEntries>>,
 }
@@ -60,6 +63,13 @@ impl ConfigStore {
             gateway: source.gateway,
             version: Version { incarnation: source.incarnation, revision },
             current: self.incarnations.current(),
+        }
+    }
+
+    /// Call after `assigned` may have changed.
+    pub(crate) fn record_assignment(&mut self) {
+        if let Some(assigned) = self.assigned.value() {
+            Arc::make_mut(&mut self.history).record(assigned);
         }
     }
 

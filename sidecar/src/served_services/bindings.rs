@@ -1,46 +1,55 @@
 //! Lists the services that lead to each port of the application, for authorization.
 
 use crate::config::{ServeSpec, SidecarConfig};
-use causeway_model::ServiceName;
+use causeway_control::AssignmentHistory;
+use causeway_model::{Defaults, ServiceName};
 use causeway_policy::{AccessRules, PortBinding, PortBindings};
-use causeway_wire::control::Assigned;
+use causeway_wire::control::{Assigned, AssignedPort};
 use std::collections::{BTreeMap, BTreeSet};
 
-const MAX_FORMER_BINDINGS: usize = 1024;
+/// What the bindings of a workload depend on.
+pub(crate) struct BindingSources<'a> {
+    pub(crate) config: &'a SidecarConfig,
+    pub(crate) served: &'a [ServeSpec],
+    pub(crate) assigned: Option<&'a Assigned>,
+    pub(crate) history: &'a AssignmentHistory,
+    pub(crate) defaults: Defaults,
+}
 
-/// The bindings that a workload has had, the latest first.
-#[derive(Default)]
-pub(crate) struct BindingHistory(Vec<PortBinding>);
-
-impl BindingHistory {
+impl BindingSources<'_> {
     /// The current and former bindings. Adds the known access rules of their services to `rules`.
     pub(crate) fn bind(
-        &mut self,
-        config: &SidecarConfig,
-        served: &[ServeSpec],
-        assigned: Option<&Assigned>,
+        &self,
         rules: &mut BTreeMap<ServiceName, AccessRules>,
         rules_of: impl Fn(&ServiceName) -> Option<(ServiceName, AccessRules)>,
     ) -> PortBindings {
-        let mut own: BTreeSet<_> = served.iter().map(|spec| &spec.service).collect();
-        // a service that returns has open calls before it is served again
-        own.extend(assigned.iter().flat_map(|all| &all.services).map(|one| &one.name));
-        rules.extend(own.into_iter().filter_map(&rules_of));
-        let active = served.iter().filter(|spec| rules.contains_key(&spec.service));
-        let mut application = port_bindings(config, active, assigned);
-        application.former = self.update(&application.bindings);
-        rules.extend(application.former.iter().filter_map(|one| rules_of(&one.service)));
+        let mut own: BTreeSet<_> = self.served.iter().map(|spec| &spec.service).collect();
+        own.extend(self.assigned.iter().flat_map(|all| &all.services).map(|one| &one.name));
+        own.extend(self.history.ports().iter().map(|one| &one.service));
+        rules.extend(own.into_iter().filter_map(rules_of));
+        let active = self.served.iter().filter(|spec| rules.contains_key(&spec.service));
+        let mut application = port_bindings(self.config, active, self.assigned);
+        let namespace = application.other_ports.as_ref().map(ServiceName::namespace);
+        for recorded in self.history.ports() {
+            let service = &recorded.service;
+            let binding = assigned_binding(service, &recorded.port);
+            if application.bindings.contains(&binding) {
+                continue;
+            }
+            // gateways may never send the policies of another namespace again
+            let has_rules = rules.contains_key(service) || namespace == Some(service.namespace());
+            if self.defaults >= Defaults::V0_3 && recorded.protects_target() && has_rules {
+                application.retained.push(binding);
+            } else {
+                application.former.push(binding);
+            }
+        }
         application
     }
+}
 
-    /// Records the `current` bindings, and returns the former ones.
-    fn update(&mut self, current: &[PortBinding]) -> Vec<PortBinding> {
-        let mut former = std::mem::take(&mut self.0);
-        former.retain(|binding| !current.contains(binding));
-        former.truncate(MAX_FORMER_BINDINGS);
-        self.0 = [current, &former].concat();
-        former
-    }
+fn assigned_binding(service: &ServiceName, port: &AssignedPort) -> PortBinding {
+    PortBinding { service: service.clone(), port: port.port, application: port.target }
 }
 
 pub(super) fn binding(spec: &ServeSpec) -> PortBinding {
@@ -55,13 +64,9 @@ pub(crate) fn port_bindings<'a>(
     assigned: Option<&Assigned>,
 ) -> PortBindings {
     let services = assigned.map_or(&[][..], |assigned| &assigned.services);
-    let assigned = services.iter().flat_map(|service| {
-        service.ports.iter().map(|one| PortBinding {
-            service: service.name.clone(),
-            port: one.port,
-            application: one.target,
-        })
-    });
+    let assigned = services
+        .iter()
+        .flat_map(|service| service.ports.iter().map(|one| assigned_binding(&service.name, one)));
     let mut bindings = Vec::new();
     for binding in config.serve.iter().chain(active).map(binding).chain(assigned) {
         if !bindings.contains(&binding) {
@@ -72,8 +77,8 @@ pub(crate) fn port_bindings<'a>(
     let is_complete = config.instance.is_none() || marker.is_some();
     PortBindings {
         bindings,
-        former: Vec::new(),
         is_complete,
         other_ports: marker.map(|marker| marker.name.clone()),
+        ..PortBindings::default()
     }
 }

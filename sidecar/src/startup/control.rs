@@ -5,7 +5,7 @@ use crate::config::{SidecarConfig, services};
 use crate::inbound::SilenceHold;
 use crate::names::ServiceWatch;
 use crate::peer::{InstanceDiscovery, TrustMonitor, own_addresses};
-use crate::served_services::{BindingHistory, ServedPorts};
+use crate::served_services::{BindingSources, ServedPorts};
 use causeway_control::{
     ControlClient, ControlStatus, PlacementStatus, RegistrationError, ServiceSubscription,
 };
@@ -131,13 +131,14 @@ pub(super) fn policy(
     let mut access = control.access();
     let mut assigned = control.assigned();
     let mut backends = control.backend_policies();
+    let mut defaults = control.defaults();
     let config = config.clone();
     let control = control.clone();
     let ports = served.clone();
-    let history = Mutex::new(BindingHistory::default());
     let compile = move || {
         let specs = Arc::clone(&ports.borrow());
         let assigned = control.assigned().borrow().clone();
+        let history = Arc::clone(&control.assignment_history().borrow());
         let served = services(&specs);
         // read in the reverse of the order gateways send them, so a service that is restricted and
         // then exported never appears unrestricted
@@ -147,8 +148,14 @@ pub(super) fn policy(
             backends.borrow().values().map(|(_, access)| service_rules(access)).collect();
         let access = control.access().borrow().clone();
         let rules_of = |service: &ServiceName| access.get(service).map(service_rules);
-        let application =
-            history.lock().bind(&config, &specs, assigned.as_deref(), &mut rules, rules_of);
+        let sources = BindingSources {
+            config: &config,
+            served: &specs,
+            assigned: assigned.as_deref(),
+            history: &history,
+            defaults: *control.defaults().borrow(),
+        };
+        let application = sources.bind(&mut rules, rules_of);
         Arc::new(
             InboundPolicy::new(own.clone(), served, exports, rules).with_application(application),
         )
@@ -167,6 +174,7 @@ pub(super) fn policy(
                 changed = access.changed() => if changed.is_err() { return },
                 changed = assigned.changed() => if changed.is_err() { return },
                 changed = served.changed() => if changed.is_err() { return },
+                changed = defaults.changed() => if changed.is_err() { return },
                 changed = backends.changed() => if changed.is_err() { return },
             }
             on_change();

@@ -45,7 +45,9 @@ pub enum PortScope<'a> {
 pub struct PortBindings {
     /// If a service port is listed twice, calls go to the first.
     pub bindings: Vec<PortBinding>,
-    /// Those that were removed. They only apply to the calls that had begun.
+    /// Those that were removed, and whose policies still protect the application port.
+    pub retained: Vec<PortBinding>,
+    /// The other removed ones. They only apply to the calls that had begun.
     pub former: Vec<PortBinding>,
     /// Whether a port without a binding is known to belong to no service.
     pub is_complete: bool,
@@ -55,10 +57,14 @@ pub struct PortBindings {
 
 impl PortBindings {
     pub(super) fn find(&self, service: &ServiceName, port: PortKey) -> Option<&PortBinding> {
-        self.bindings
-            .iter()
+        self.protecting()
             .chain(&self.former)
             .find(|one| one.port.key() == port && one.service == *service)
+    }
+
+    /// Those whose policies apply to new calls.
+    pub(super) fn protecting(&self) -> impl Iterator<Item = &PortBinding> {
+        self.bindings.iter().chain(&self.retained)
     }
 
     /// The binding that stands in for a TCP port of no service.
@@ -82,7 +88,7 @@ impl PortBindings {
             PortScope::SharedWith(service, port) => (self.find(service, port), None),
             PortScope::Application(port) => (None, Some(port)),
         };
-        self.bindings.iter().filter(move |one| {
+        self.protecting().filter(move |one| {
             port == Some(one.application_port())
                 || called.is_some_and(|called| called.shares_port_with(one))
         })

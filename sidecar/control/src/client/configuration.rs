@@ -391,6 +391,7 @@ impl Configuration {
             store.assigned = PlatformValue::default();
         }
         let decision = store.assigned.offer(delivery, Arc::new(received), now);
+        store.record_assignment();
         self.record("assignment", None, delivery, decision);
         self.published.send_platform(&store);
     }
@@ -439,6 +440,7 @@ impl Configuration {
         self.ingress_sent_at.lock().remove(&gateway);
         store.ingress.withdraw(gateway, now);
         if store.assigned.withdraw(gateway, now) | store.placement.withdraw(gateway, now) {
+            store.record_assignment();
             self.storage.save_now();
         }
         self.published.send_platform(&store);

@@ -1,14 +1,12 @@
 //! The services that this workload registers with gateways. Pure.
 
 use causeway_model::{Health, MaybeKnown, ReasonCode, ServiceName};
-use causeway_wire::control::{MAX_SERVED, ReportHealth, ServedService};
+use causeway_wire::control::{ReportHealth, ServedService};
 
 /// The services that this workload currently serves.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct LocalRegistration {
     services: Vec<ServedService>,
-    /// Those that it has served before, the latest first.
-    pub(super) former: Vec<ServiceName>,
     pub(super) closed_ports: Vec<(ServiceName, u16)>,
     draining: bool,
 }
@@ -26,7 +24,7 @@ pub(super) enum RegistrationUpdate {
 
 impl LocalRegistration {
     pub(super) fn new(services: Vec<ServedService>) -> Self {
-        Self { services, former: Vec::new(), closed_ports: Vec::new(), draining: false }
+        Self { services, closed_ports: Vec::new(), draining: false }
     }
 
     /// The services with their effective health.
@@ -41,9 +39,6 @@ impl LocalRegistration {
     /// Replaces the services. Returns whether anything changed.
     pub(super) fn serve(&mut self, services: Vec<ServedService>) -> bool {
         let changed = self.services != services;
-        self.former.splice(..0, self.services.iter().map(|served| served.name.clone()));
-        self.former.retain(|name| services.iter().all(|served| served.name != *name));
-        self.former.truncate(MAX_SERVED);
         self.services = services;
         changed
     }

@@ -60,7 +60,7 @@ impl ClientState {
         ControlConfig { metrics, dry_runs, traffic, cluster_names, egress, .. }: ControlConfig,
     ) -> (Self, Enroller) {
         let published = Published::new(&joined.restored.store, egress);
-        let workload = LocalWorkload::new(&joined, published.placement.subscribe());
+        let workload = LocalWorkload::new(&joined, &published);
         let JoinedSidecar { svid, bundles, cluster, restored, state, enroller, .. } = joined;
         let RestoredState { store, lookups } = restored;
         cluster_names.insert(&cluster.trust_domain, &cluster.name);

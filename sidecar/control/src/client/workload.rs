@@ -1,10 +1,14 @@
 //! What a sidecar tells gateways about its workload: where it runs and what it serves.
 
 use super::addresses::PlacementStatus;
+use super::configuration::Published;
 use super::registration::LocalRegistration;
 use crate::bootstrap::JoinedSidecar;
+use crate::store::AssignmentHistory;
 use causeway_model::{GatewayFacts, Locality, NodeId, ServiceName, WorkloadId};
-use causeway_wire::control::{Exposed, Register};
+use causeway_wire::control::{Exposed, MAX_SERVED, Register, ServedService};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use tokio::sync::watch;
 
 /// Maximum number of direct addresses advertised to gateways.
@@ -24,10 +28,11 @@ pub(super) struct LocalWorkload {
     is_locality_assumed: bool,
     cluster_locality: Locality,
     placement: watch::Receiver<PlacementStatus>,
+    history: watch::Receiver<Arc<AssignmentHistory>>,
 }
 
 impl LocalWorkload {
-    pub(super) fn new(joined: &JoinedSidecar, placement: watch::Receiver<PlacementStatus>) -> Self {
+    pub(super) fn new(joined: &JoinedSidecar, published: &Published) -> Self {
         let config = &joined.config;
         let template = Register {
             request: 0,
@@ -47,7 +52,8 @@ impl LocalWorkload {
             template,
             is_locality_assumed: joined.is_locality_assumed,
             cluster_locality: joined.cluster.locality.clone(),
-            placement,
+            placement: published.placement.subscribe(),
+            history: published.history.subscribe(),
         }
     }
 
@@ -63,14 +69,23 @@ impl LocalWorkload {
         request: u32,
         registration: &LocalRegistration,
     ) -> Register {
+        let services = registration.services();
         Register {
             request,
-            services: registration.services(),
-            former: registration.former.clone(),
+            former: self.former_services(&services),
+            services,
             closed_ports: registration.closed_ports.clone(),
             locality: self.known_locality(),
             ..self.template.clone()
         }
+    }
+
+    /// The services besides `served` whose access policies may apply, the most relevant first.
+    fn former_services(&self, served: &[ServedService]) -> Vec<ServiceName> {
+        let history = self.history.borrow();
+        let mut listed: BTreeSet<_> = served.iter().map(|served| &served.name).collect();
+        let names = history.ports().iter().map(|one| &one.service);
+        names.filter(|name| listed.insert(name)).take(MAX_SERVED).cloned().collect()
     }
 
     /// Where this sidecar runs.

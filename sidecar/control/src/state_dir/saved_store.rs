@@ -6,7 +6,9 @@
 use super::{SavedAddresses, StateSnapshot};
 use crate::access_policies::ServedPolicies;
 use crate::routes::RouteCache;
-use crate::store::{ConfigStore, Incarnations, PlatformValue, ServiceTable, Versioned};
+use crate::store::{
+    AssignmentHistory, ConfigStore, Incarnations, PlatformValue, ServiceTable, Versioned,
+};
 use causeway_identity::TrustBundle;
 use causeway_model::{
     ClusterFacts, Defaults, Revision, ServiceName, TrustDomain, Version, Vip, VipName,
@@ -30,6 +32,7 @@ pub(crate) struct SavedStore {
     exports: ServiceTable<BTreeSet<TrustDomain>>,
     /// Includes the services without routes.
     route_revisions: BTreeMap<ServiceName, Revision>,
+    assignment_history: Arc<AssignmentHistory>,
 }
 
 /// The saved state that has no versions.
@@ -90,6 +93,7 @@ impl StateSnapshot {
                 backend_access: store.backend_access.only_from(current),
                 exports: store.exports.only_from(current),
                 route_revisions: route_revisions.collect(),
+                assignment_history: Arc::clone(&store.history),
             },
         }
     }
@@ -108,6 +112,7 @@ impl StateSnapshot {
             access: saved.access,
             backend_access: saved.backend_access,
             exports: saved.exports,
+            history: saved.assignment_history,
             ..ConfigStore::default()
         };
         for (service, access) in self.access.services {
@@ -129,6 +134,7 @@ impl StateSnapshot {
         if let Some(mut assigned) = self.assigned {
             let revision = Revision(std::mem::take(&mut Arc::make_mut(&mut assigned).revision));
             store.assigned = PlatformValue::restore(version(revision), assigned);
+            store.record_assignment();
         }
         if let Some(mut placement) = self.addresses.placement {
             let revision = Revision(std::mem::take(&mut placement.revision));

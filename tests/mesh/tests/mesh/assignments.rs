@@ -126,3 +126,58 @@ fn an_open_call_outlasts_its_assignment_but_not_a_policy() {
     deny_all(&mesh);
     println!("{:?}", ended(&open));
 }
+
+#[test]
+fn a_port_stays_closed_after_its_service_has_moved_on() {
+    if !admin::has_curl() {
+        return skip(
+            "assignments::a_port_stays_closed_after_its_service_has_moved_on",
+            "there is no curl",
+        );
+    }
+    let mesh = Mesh::new("former");
+    let iad = mesh.cluster("iad").flag("--defaults", "0.3").start();
+    let kubernetes = Kubernetes::new("one");
+    apply_attestor(&mesh, &kubernetes);
+    let token = mount(&mesh, "pay", &kubernetes.sign(&claims("shop", "pay", "iad", now())));
+    let pod = mesh.sidecar(&iad, "pay").service_account(&token).flag("--instance", "blue");
+    let mut pod = pod.flag("--inbound.shared-ports", "enforce").start();
+    let client = mesh.sidecar(&iad, "web").listen("blue.shop:80").listen("other.shop:80").start();
+    let blue = client.addr("blue.shop:80");
+    let app = Service::http("blue");
+    let other = Service::http("other");
+    let select = |revision: u64, names: &[&str]| {
+        let service = |name: &&str| {
+            let target = if *name == "other" { other.addr() } else { app.addr() };
+            let ports = json!([{ "port": "80/http", "target": target.port() }]);
+            json!({ "service": format!("{name}.shop"), "ports": ports, "health": "healthy" })
+        };
+        let mut services: Vec<_> = names.iter().map(service).collect();
+        services
+            .push(json!({ "service": "causeway-workload.shop", "ports": [], "health": "healthy" }));
+        let body = json!({ "revision": revision, "instances": { "blue": services } });
+        assert_eq!(assign(&mesh, &iad, "PUT", &body).0, "200");
+    };
+    let has_status = |address, status| get(address, "/").is_ok_and(|one| one.status == status);
+    let stays_denied = |what: &str| {
+        let start = std::time::Instant::now();
+        wait_until(SOON, what, || {
+            assert!(!has_status(blue, 200), "{what}");
+            start.elapsed().as_secs() >= 4 && has_status(blue, 403)
+        });
+    };
+    select(1, &["blue", "pay"]);
+    wait_until(SOON, "the first call", || has_status(blue, 200));
+    deny_all(&mesh);
+    wait_until(SOON, "the policy of pay.shop", || has_status(blue, 403));
+
+    select(2, &["blue", "other"]);
+    wait_until(SOON, "the new assignment", || has_status(client.addr("other.shop:80"), 200));
+    stays_denied("the pod has left pay.shop");
+    pod.process.kill();
+    pod.restart();
+    stays_denied("the sidecar has restarted");
+
+    select(3, &["blue", "replica"]);
+    wait_until(SOON, "a later service has the port", || has_status(blue, 200));
+}

@@ -81,6 +81,15 @@ pub(super) const CHANGES: &[DefaultsChange] = &[
         preparation: "where an application allows callers by address, allow the virtual IPs too",
         affected: None,
     },
+    DefaultsChange {
+        since: Defaults::V0_3,
+        name: "former services",
+        effect: "the access policies of a Service keep protecting the port of a pod that has left \
+            it, until the pod joins another Service on that port",
+        preparation: "allow the callers that such pods need, such as other replicas",
+        // only sidecars know which Services they have left
+        affected: None,
+    },
 ];
 
 fn services_that_are_also_imported(state: &GatewayState) -> BTreeSet<String> {

@@ -4,7 +4,7 @@ use crate::access_policies::ServedPolicies;
 use crate::client::addresses::PlacementStatus;
 use crate::config::SharedEgressPolicies;
 use crate::routes::RouteCache;
-use crate::store::ConfigStore;
+use crate::store::{AssignmentHistory, ConfigStore};
 use crate::sync::send_if_changed;
 use causeway_model::ingress::IngressEntries;
 use causeway_model::{Defaults, GatewayFacts, Revision, ServiceName, TrustDomain};
@@ -29,6 +29,7 @@ pub(in crate::client) struct Published {
     pub(in crate::client) exports: watch::Sender<ExportedDomains>,
     pub(in crate::client) routes: watch::Sender<Arc<RouteCache>>,
     pub(in crate::client) assigned: watch::Sender<Option<Arc<Assigned>>>,
+    pub(in crate::client) history: watch::Sender<Arc<AssignmentHistory>>,
     pub(in crate::client) placement: watch::Sender<PlacementStatus>,
     pub(in crate::client) ingress: watch::Sender<Option<Arc<IngressEntries>>>,
 }
@@ -46,6 +47,7 @@ impl Published {
             exports: watch::Sender::default(),
             routes: watch::Sender::default(),
             assigned: watch::Sender::default(),
+            history: watch::Sender::default(),
             placement: watch::Sender::new(PlacementStatus::Pending),
             ingress: watch::Sender::default(),
         };
@@ -91,6 +93,7 @@ impl Published {
     }
 
     pub(super) fn send_platform(&self, store: &ConfigStore) {
+        send_if_changed(&self.history, Arc::clone(&store.history));
         send_if_changed(&self.assigned, store.assigned.value().cloned());
         send_if_changed(&self.ingress, store.ingress.value().cloned());
         if let Some(placement) = store.placement.value() {
