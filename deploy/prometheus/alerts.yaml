@@ -218,6 +218,13 @@ groups:
         annotations:
           summary: Sidecar {{ $labels.instance }} reports {{ $labels.reason }}
           description: Run `causeway diagnose` for the details and the remedy.
+      - alert: CausewayObjectsRejected
+        expr: max by (job, object_namespace) (causeway_rejected_objects) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} objects in namespace {{ $labels.object_namespace }} are rejected"
+          description: Run `causeway diagnose` for the errors. A rejected policy closes its target.
       - alert: CausewayCpuStarved
         expr: >-
           rate(process_cpu_wait_seconds_total[5m]) > 0.5 and on (job, instance) causeway_build_info

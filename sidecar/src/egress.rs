@@ -2,8 +2,10 @@
 //!
 //! The rules are in `causeway-policy`, and the pipeline is `outbound::intercept::outside_call`.
 
+mod exits;
 mod resolved_hosts;
 
+pub(crate) use exits::closed_exits;
 pub(crate) use resolved_hosts::ResolvedHosts;
 
 use crate::config::OutsidePolicy;
@@ -103,8 +105,7 @@ impl EgressControl {
 
 /// Why `rules` refuse `to`.
 pub(crate) fn denial_text(rules: EgressRules<'_>, to: &OutsideDestination) -> String {
-    let policies: Vec<_> =
-        rules.counted().take(MAX_NAMED).map(|(name, _)| name.to_string()).collect();
+    let policies: Vec<_> = rules.refusing(to).take(MAX_NAMED).map(ToString::to_string).collect();
     let policies = policies.join(", ");
     let host = to.host();
     let port = to.addr.port();

@@ -330,6 +330,18 @@ tests:
             value: 1
   - interval: 1m
     input_series:
+      - series: causeway_rejected_objects{object_namespace="bad"}
+        values: 2x30
+      - series: causeway_rejected_objects{object_namespace="corrected"}
+        values: 1x3 stale
+    promql_expr_test:
+      - expr: count by (alertname, object_namespace) (ALERTS{alertstate="firing"})
+        eval_time: 25m
+        exp_samples:
+          - labels: '{alertname="CausewayObjectsRejected",object_namespace="bad"}'
+            value: 1
+  - interval: 1m
+    input_series:
       - series: process_cpu_wait_seconds_total{instance="bad"}
         values: 0+40x30
       - series: process_cpu_wait_seconds_total{instance="good"}

@@ -130,7 +130,8 @@ fn add_decision(table: &mut TextTable, name: &str, decision: &AccessTestDecision
     } else {
         format!("denied: {}", decision.message)
     };
-    table.field(name, text);
+    let tier = decision.tier.as_ref().map(|tier| format!("; decided by the {tier} tier"));
+    table.field(name, text + &tier.unwrap_or_default());
 }
 
 #[cfg(test)]
@@ -169,6 +170,7 @@ mod tests {
             allowed: reason == "allowed",
             reason: reason.into(),
             message: message.to_owned(),
+            tier: None,
             rule: None,
         };
         let response = AccessTestResponse {

@@ -129,6 +129,9 @@ injector:
   failurePolicy: ""
   # Annotations of the webhook configurations.
   webhookAnnotations: {}
+  # Annotations that pods in namespaces with injection must not have, without causeway.mesh/. With
+  # inject, they cannot opt out of their sidecar either. Needs Kubernetes 1.30.
+  locked: []
   # The CPU request of each sidecar. A pod annotation overrides it.
   cpu: 10m
   # The memory request of each sidecar. A pod annotation overrides it.

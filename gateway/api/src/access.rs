@@ -78,6 +78,9 @@ pub struct AccessTestDecision {
     pub message: String,
     /// The deciding rule, if any.
     pub rule: Option<AccessRuleRef>,
+    /// The tier that decided, `platform` or `namespace`, if the service has a platform policy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tier: Option<String>,
 }
 
 /// A rule of an access policy.

@@ -26,6 +26,25 @@ pub struct AssignmentsRequest {
     /// had them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inventory: Option<InventoryUpdate>,
+    /// Replaces the objects that the controller has rejected, by namespace. Cluster-scoped objects
+    /// have the empty name. At most 256 namespaces.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rejected: Option<BTreeMap<String, RejectedObjects>>,
+}
+
+/// Maximum number of namespaces in [`AssignmentsRequest::rejected`].
+pub const MAX_REJECTED_NAMESPACES: usize = 256;
+/// Maximum number of [`RejectedObjects::examples`].
+pub const MAX_REJECTED_EXAMPLES: usize = 3;
+
+/// The platform's objects in one namespace that have no effect.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RejectedObjects {
+    /// Their number.
+    pub count: u32,
+    /// The kind, name and error of up to three.
+    pub examples: Vec<String>,
 }
 
 /// A port on which an instance accepts connections for a service, as a proxy for clients without a

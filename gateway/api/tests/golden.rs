@@ -474,6 +474,7 @@ fn access() {
         reason: "denied".into(),
         message: "no".into(),
         rule: Some(rule),
+        tier: None,
     };
     let response = AccessTestResponse {
         revision: 7,
@@ -484,6 +485,7 @@ fn access() {
             reason: "allowed".into(),
             message: "yes".into(),
             rule: None,
+            tier: None,
         },
         dry_run: Some(ruling),
         warnings: vec![],

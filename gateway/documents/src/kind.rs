@@ -4,13 +4,14 @@ use crate::decode::{DocumentEnvelope, decode};
 use crate::diff::diff_fields;
 use crate::plan::{DocumentPlan, PlanContext, PlanStep, ResourceDeletion};
 use crate::schema;
+use crate::unset_fields::{UNSET_FIELD_RULE, first_unset_field};
 use crate::validation::FieldErrors;
 use causeway_api::{
     API_VERSION, AppliedDocument, ApplyAction, ApplyProgress, KindInfo, ResourceDocument,
     ResourceMetadata,
 };
 use causeway_catalog::{Catalog, CatalogDocument, CommandRefusal};
-use causeway_model::ReasonCode;
+use causeway_model::{Defaults, ReasonCode};
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -245,6 +246,12 @@ impl<K: ResourceKind> DynResourceKind for KindAdapter<K> {
         errors: &mut FieldErrors,
     ) -> Option<(DocumentPlan, Value)> {
         let (name, to) = read::<K>(envelope, errors)?;
+        if context.catalog.defaults() >= Defaults::V0_3
+            && let Some(path) = first_unset_field(K::NAME, &envelope.spec)
+        {
+            errors.add(&path, None, ReasonCode::InvalidValue, UNSET_FIELD_RULE);
+            return None;
+        }
         let from = K::read(&context.catalog, &name).map(|stored| K::baseline(stored, &to));
         let before = from.as_ref().map(|spec| value::<K>(spec, errors)).transpose().ok()?;
         let after = value::<K>(&to, errors).ok()?;

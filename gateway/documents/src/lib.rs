@@ -17,6 +17,7 @@ mod planner;
 mod schema;
 mod simulation;
 mod string_values;
+mod unset_fields;
 mod validation;
 
 pub use encoded::EncodedDocument;
@@ -28,4 +29,5 @@ pub use kinds::{
 };
 pub use plan::{DocumentPlan, PlanContext, PlanStep, ResourceDeletion, StepAction};
 pub use planner::{DocumentBatch, apply_order, check_documents};
+pub use unset_fields::{UNSET_FIELD_RULE, first_unset_field, is_unset};
 pub use validation::ValidationReport;

@@ -1,6 +1,7 @@
 //! Watches which services each pod serves and which addresses exist, and sends both to the gateway
 //! in this pod.
 
+mod inventory_quota;
 mod watched;
 
 use crate::admin::{GatewayAdminApi, GatewayAdminError};
@@ -9,17 +10,21 @@ use crate::install_scope::InstallScope;
 use crate::inventory::{ClusterInventory, NodeObject, PodObject};
 use crate::labels::SERVICE_NAME;
 use crate::meshed_services;
-use crate::pods::{DeclaredSnapshot, PodServices};
-use causeway_api::{AssignmentsRequest, DescriptionsRequest, WorkloadInfo};
+use crate::pods::DeclaredSnapshot;
+use crate::quota::QuotaRules;
+use crate::rejections::{RejectedObject, RejectionLog, RejectionSource};
+use causeway_api::{AssignmentsRequest, DescriptionsRequest, RejectedObjects, WorkloadInfo};
 use causeway_model::ReasonCode;
 use causeway_runtime::ReadyGuard;
 use futures_util::StreamExt;
 use http::Method;
+use inventory_quota::InventoryQuota;
 use k8s_openapi::api::core::v1::{Namespace, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kube::Client;
 use kube::core::PartialObjectMeta;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -37,15 +42,23 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 const ASSIGNMENTS_PATH: &str = "/v1/assignments";
 const DESCRIPTIONS_PATH: &str = "/v1/descriptions";
 
-/// Watches Services and pods and publishes the Services on `declared`. Drops `ready` once the
+/// What this task shares with the others.
+pub(crate) struct AssignmentOutputs {
+    /// Read by the leader, which updates the registry.
+    pub(crate) declared: watch::Sender<DeclaredSnapshot>,
+    pub(crate) exported: watch::Sender<ExportedSnapshot>,
+    pub(crate) rejections: RejectionLog,
+}
+
+/// Watches Services and pods and publishes the Services on `outputs`. Drops `ready` once the
 /// gateway has all assignments.
 pub(crate) async fn run(
     client: Client,
     install: InstallScope,
     admin: GatewayAdminApi,
     inventory: ClusterInventory,
-    declared: watch::Sender<DeclaredSnapshot>,
-    exported: watch::Sender<ExportedSnapshot>,
+    quotas: QuotaRules,
+    outputs: AssignmentOutputs,
     ready: ReadyGuard,
 ) {
     let meshed_before = meshed_services::read(&client, &install).await;
@@ -59,15 +72,19 @@ pub(crate) async fn run(
     let mut networks = watched::service_networks(&client);
     let mut exports = KindWatch::new(ExportObject::<false>::watch(client.clone()));
     let mut service_exports = KindWatch::new(ExportObject::<true>::watch(client));
+    let mut rejections = outputs.rejections.changes();
     let mut gateway = GatewaySync {
         admin,
         is_synced: false,
         ready: Some(ready),
-        declared,
-        exported,
+        outputs,
         meshed_before,
+        quota: InventoryQuota::new(quotas),
+        sent_all_at: Instant::now(),
+        undescribed: Vec::new(),
+        reported: BTreeMap::new(),
     };
-    let mut cache = ClusterCache { pods: PodServices::default(), inventory };
+    let mut cache = ClusterCache { inventory, ..ClusterCache::default() };
     let mut next = Instant::now();
     let mut handed_over: Option<Instant> = None;
     loop {
@@ -87,6 +104,7 @@ pub(crate) async fn run(
             event = networks.events.next() => networks.apply(event, &mut cache),
             event = exports.events.next() => exports.apply(event, &mut cache),
             event = service_exports.events.next() => service_exports.apply(event, &mut cache),
+            Ok(()) = rejections.changed() => {}
             () = sleep_until(next), if is_complete => {
                 next = Instant::now() + gateway.sync(&mut cache).await;
                 if cache.pods.is_handing_over() {
@@ -111,11 +129,15 @@ struct GatewaySync {
     /// Whether the gateway has the full state, so that only changes need to be sent.
     is_synced: bool,
     ready: Option<ReadyGuard>,
-    /// Read by the leader, which updates the registry.
-    declared: watch::Sender<DeclaredSnapshot>,
-    exported: watch::Sender<ExportedSnapshot>,
+    outputs: AssignmentOutputs,
     /// The Services that were in the mesh when this controller started, until they are marked.
     meshed_before: Vec<String>,
+    quota: InventoryQuota,
+    sent_all_at: Instant,
+    /// The exported Services whose descriptions were left out.
+    undescribed: Vec<RejectedObject>,
+    /// The rejections that the gateway has.
+    reported: BTreeMap<String, RejectedObjects>,
 }
 
 impl GatewaySync {
@@ -126,7 +148,7 @@ impl GatewaySync {
                 self.is_synced = true;
                 drop(self.ready.take());
                 if let Some(services) = cache.pods.declared() {
-                    self.declared.send_replace(Some(Arc::new(services)));
+                    self.outputs.declared.send_replace(Some(Arc::new(services)));
                 }
                 HEARTBEAT_INTERVAL
             }
@@ -146,11 +168,11 @@ impl GatewaySync {
     }
 
     async fn try_sync(&mut self, cache: &mut ClusterCache) -> Result<(), GatewayAdminError> {
-        let ClusterCache { pods, inventory } = cache;
+        let ClusterCache { pods, inventory, .. } = cache;
         pods.mark_meshed(std::mem::take(&mut self.meshed_before).iter().map(String::as_str));
         let changed_exports = pods.exports();
         if let Some(exports) = &changed_exports {
-            self.exported.send_replace(Arc::new(exports.clone()));
+            self.outputs.exported.send_replace(Arc::new(exports.clone()));
         }
         if changed_exports.is_some() || !self.is_synced {
             self.send_descriptions(pods.revision()).await?;
@@ -164,7 +186,9 @@ impl GatewaySync {
         for (name, service) in pods.take_rerouted() {
             inventory.services.set(name, service);
         }
-        if self.is_synced {
+        let is_incomplete =
+            self.quota.has_missing_entries && self.sent_all_at.elapsed() >= HEARTBEAT_INTERVAL;
+        if self.is_synced && !is_incomplete {
             let changes = pods.take_changes();
             let nothing = || AssignmentsRequest {
                 revision: pods.revision(),
@@ -172,20 +196,22 @@ impl GatewaySync {
             };
             let inventory = Some(inventory.take_changes());
             let changes = AssignmentsRequest { inventory, ..changes.unwrap_or_else(nothing) };
-            return self.send(Method::PATCH, &changes).await;
+            return self.send(Method::PATCH, changes, cache).await;
         }
         let all = AssignmentsRequest { inventory: Some(inventory.all()), ..pods.all_assignments() };
-        self.send(Method::PUT, &all).await?;
-        tracing::info!(pods = all.instances.len(), "sent all service assignments to the gateway");
+        let pods = all.instances.len();
+        self.quota.reset();
+        self.send(Method::PUT, all, cache).await?;
+        self.sent_all_at = Instant::now();
+        tracing::info!(pods, "sent all service assignments to the gateway");
         Ok(())
     }
 
     /// Sends the descriptions of exported Services to the gateway.
-    async fn send_descriptions(&self, revision: u64) -> Result<(), GatewayAdminError> {
-        let exported = self.exported.borrow().clone();
-        let service =
-            |(name, service): (&String, _)| Ok((name.clone(), serde_json::to_value(service)?));
-        let services = exported.iter().map(service).collect::<Result<_, serde_json::Error>>()?;
+    async fn send_descriptions(&mut self, revision: u64) -> Result<(), GatewayAdminError> {
+        let exported = self.outputs.exported.borrow().clone();
+        let (services, undescribed) = self.quota.descriptions(&exported)?;
+        self.undescribed = undescribed;
         let described = DescriptionsRequest { revision, services };
         self.admin
             .call::<serde_json::Value>(Method::PUT, DESCRIPTIONS_PATH, &described)
@@ -193,11 +219,22 @@ impl GatewaySync {
             .map(drop)
     }
 
+    /// Sends what fits of `request`, and the rejections if they have changed.
     async fn send(
-        &self,
+        &mut self,
         method: Method,
-        assignments: &AssignmentsRequest,
+        mut request: AssignmentsRequest,
+        cache: &ClusterCache,
     ) -> Result<(), GatewayAdminError> {
-        self.admin.call::<serde_json::Value>(method, ASSIGNMENTS_PATH, assignments).await.map(drop)
+        self.quota.apply(&mut request);
+        let rejected = self.quota.rejected(|uid| cache.pod_names.get(uid).map_or(uid, |name| name));
+        let rejections = &self.outputs.rejections;
+        let rejected = rejected.chain(self.undescribed.iter().cloned());
+        rejections.set(RejectionSource::Inventory, rejected.collect());
+        let before = std::mem::replace(&mut self.reported, rejections.summary());
+        if method == Method::PUT || before != self.reported {
+            request.rejected = Some(self.reported.clone());
+        }
+        self.admin.call::<serde_json::Value>(method, ASSIGNMENTS_PATH, &request).await.map(drop)
     }
 }

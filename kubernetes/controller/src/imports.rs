@@ -337,6 +337,9 @@ impl Reconcile for ImportReconciler {
             services.delete(name, &DeleteParams::default()).await?;
             tracing::info!(namespace, name, "deleted the Service of a removed import");
         }
+        if let Some(ports) = &mut self.ports {
+            ports.retain(|service| services.contains_key(service));
+        }
         failed.map_or(Ok(()), Err)
     }
 }

@@ -24,6 +24,8 @@ pub(crate) use writer::IngressWriter;
 
 use crate::admin::{GatewayAdminApi, GatewayAdminError};
 use crate::pods::DeclaredSnapshot;
+use crate::quota::QuotaRules;
+use crate::rejections::{RejectionLog, RejectionSource};
 use cache::IngressObjects;
 use causeway_api::ingresses::IngressesRequest;
 use causeway_model::ReasonCode;
@@ -50,9 +52,12 @@ pub(crate) async fn run(
     client: Client,
     admin: GatewayAdminApi,
     mut declared: watch::Receiver<DeclaredSnapshot>,
+    quotas: QuotaRules,
+    rejections: RejectionLog,
     writes: watch::Sender<Arc<PendingWrites>>,
 ) {
     let mut objects = IngressObjects::new();
+    objects.quotas = quotas;
     let mut index = RouteIndex::default();
     let mut events = objects.watch(&client);
     let mut sent = None;
@@ -66,6 +71,7 @@ pub(crate) async fn run(
                 let began = Instant::now();
                 let now = format!("{:.0}", Timestamp::now());
                 let plan = IngressPlan::new(&mut objects, &mut index, &now);
+                rejections.set(RejectionSource::Ingresses, plan.rejected);
                 // planning takes at most a third of the time
                 earliest = Instant::now() + 2 * began.elapsed();
                 if began < heartbeat && sent.as_ref().is_some_and(|sent| is_sent(&index, sent)) {
@@ -76,10 +82,6 @@ pub(crate) async fn run(
                 heartbeat = began + HEARTBEAT_INTERVAL;
                 next = heartbeat;
                 let (method, request) = request(&mut index, objects.revision, sent.take());
-                if plan.is_too_large {
-                    writes.send_replace(Arc::new(plan.writes));
-                    continue;
-                }
                 match admin.call::<serde_json::Value>(method, "/v1/ingresses", &request).await {
                     Ok(_) => {
                         sent = Some(index.ingresses.keys().cloned().collect());

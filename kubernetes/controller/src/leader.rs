@@ -140,6 +140,7 @@ async fn lead(leader: &LeaderContext, ingress: Option<&IngressWriter>) {
             MeshedServicesReconciler::default()
         ),
         blocked_pods::run(leader),
+        leader.rejections.record_events(&leader.events),
         OptionFuture::from(ingress.map(|writer| writer.run(leader))),
         resources::run(leader, conflicting, backed_up)
             .in_span(|| log_span!("reconcile", what = "objects")),

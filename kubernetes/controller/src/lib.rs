@@ -12,6 +12,7 @@
 //! | capture rules for unprivileged pods | `node_agent.rs` |
 //! | policies, routes, exports and links as objects | `resources.rs`, `validating_webhook.rs` |
 //! | Gateways, their routes and their Deployments | `ingress.rs` |
+//! | each namespace's share of the limits, and what exceeds it | `quota.rs`, `rejections.rs` |
 //! | leader election and the leader's tasks | `leader.rs` |
 //!
 //! The registry remains the mesh's source of truth. If the API server is down, the mesh keeps its
@@ -48,7 +49,9 @@ mod pending_restore;
 mod pods;
 mod process;
 mod quorum;
+mod quota;
 mod reconcile;
+mod rejections;
 mod resources;
 mod retry;
 mod secrets;

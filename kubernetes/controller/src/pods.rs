@@ -15,6 +15,7 @@ pub(crate) use declared::{DeclaredServices, DeclaredSnapshot};
 
 use crate::clusterset::{ExportMetadata, ExportedServices, proxy_listeners};
 use crate::object_key::ObjectKey;
+use crate::quota::{interleave, namespace_of};
 use causeway_api::{AssignmentsRequest, ListenerAssignment, PortAssignment, ServiceAssignment};
 use causeway_model::ServiceName;
 use causeway_model::inventory::{PlatformInstance, PlatformService};
@@ -23,7 +24,7 @@ use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use manual_slices::ManualSlices;
-use objects::{EndpointReadiness, KubeService, SliceInfo};
+use objects::{EndpointReadiness, KubeService, SliceInfo, distinct_ports};
 use proxies::ProxyShares;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -346,7 +347,11 @@ impl PodServices {
                         .flatten()
                         .map(|listener| (listener.listen, listener))
                         .collect();
-                    let listeners = by_port.into_values().take(MAX_LISTENERS).cloned().collect();
+                    let all = by_port.into_values().cloned().collect();
+                    let mut listeners =
+                        interleave(all, |one: &ListenerAssignment| namespace_of(&one.service));
+                    listeners.truncate(MAX_LISTENERS);
+                    listeners.sort_by_key(|listener| listener.listen);
                     let share = shares.get(&pod).into_iter().flatten();
                     PodAssignment {
                         services: share.filter_map(|key| self.served_by_proxy(key)).collect(),
@@ -514,7 +519,7 @@ impl PodServices {
     }
 
     fn served(&self, pod: &PodUid) -> Vec<ServiceAssignment> {
-        let mut services: BTreeMap<&ObjectKey, (BTreeMap<String, u16>, EndpointReadiness)> =
+        let mut services: BTreeMap<&ObjectKey, (Vec<PortAssignment>, EndpointReadiness)> =
             BTreeMap::new();
         let slices =
             self.by_pod.get(pod).into_iter().flatten().filter_map(|slice| self.slices.get(slice));
@@ -522,24 +527,24 @@ impl PodServices {
             let Some(service) = self.services.get(&slice.service) else { continue };
             let readiness = self.readiness(service, slice, pod);
             // Merge the IPv4 and IPv6 slices.
-            let entry = services.entry(&slice.service).or_insert((BTreeMap::new(), readiness));
+            let entry = services.entry(&slice.service).or_insert((Vec::new(), readiness));
             entry.1 = entry.1.max(readiness);
             for port in &service.ports {
-                let target = slice.target(port);
-                entry.0.extend(target.map(|target| (service.mesh_port(port, target), target)));
+                let Some(target) = slice.target(port) else { continue };
+                let port = service.mesh_port(port, target);
+                entry.0.push(PortAssignment { port, target, host: None });
             }
         }
-        let assigned = |(key, (ports, readiness)): (
-            &ObjectKey,
-            (BTreeMap<String, u16>, EndpointReadiness),
-        )| {
-            let port = |(port, target): (String, u16)| PortAssignment { port, target, host: None };
-            ServiceAssignment {
-                service: key.service_name(),
-                ports: ports.into_iter().map(port).collect(),
-                health: readiness.health().to_owned(),
-            }
-        };
+        let assigned =
+            |(key, (ports, readiness)): (&ObjectKey, (Vec<PortAssignment>, EndpointReadiness))| {
+                let mut ports = distinct_ports(ports.into_iter(), |one| &one.port);
+                ports.sort_by(|one, other| one.port.cmp(&other.port));
+                ServiceAssignment {
+                    service: key.service_name(),
+                    ports,
+                    health: readiness.health().to_owned(),
+                }
+            };
         services
             .into_iter()
             .map(assigned)

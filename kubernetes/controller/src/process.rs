@@ -2,6 +2,7 @@
 
 use crate::admin::GatewayAdminApi;
 use crate::admission_cache::AdmissionCache;
+use crate::assignments::AssignmentOutputs;
 use crate::config::{ControllerConfig, Installation};
 use crate::error_chain::with_causes;
 use crate::events::EventRecorder;
@@ -11,7 +12,9 @@ use crate::ingress::{self, IngressTemplate, IngressWriter};
 use crate::install_scope::InstallScope;
 use crate::inventory::ClusterInventory;
 use crate::pending_restore::{self, WAIT_FILE};
+use crate::quota::QuotaRules;
 use crate::reconcile::LeaderContext;
+use crate::rejections::RejectionLog;
 use crate::webhook_certificate::CertificateManager;
 use crate::{assignments, clusterset, gateway_join, imports, leader, node_agent, quorum, server};
 use causeway_runtime::{
@@ -220,7 +223,10 @@ async fn start(
     let (pin, pins) = watch::channel(None);
     let cache = AdmissionCache::default();
     spawn_until_stopped(&tasks, "admission cache", cache.run(&client, &readiness));
+    let quotas =
+        QuotaRules { platform: install.namespace.as_str().into(), defaults: config.defaults };
     let served = server::WebhookState {
+        quotas: quotas.clone(),
         cache,
         rate: gateway_join::JoinRateLimit::default(),
         client: client.clone(),
@@ -248,13 +254,15 @@ async fn start(
     let (declared, services) = watch::channel(None);
     let (exports, exported) = watch::channel(clusterset::ExportedSnapshot::default());
     let inventory = ClusterInventory::new(config.network_policies, &install.namespace);
+    let rejections = RejectionLog::default();
+    let outputs = AssignmentOutputs { declared, exported: exports, rejections: rejections.clone() };
     let assignments = assignments::run(
         client.clone(),
         install.clone(),
         admin.clone(),
         inventory,
-        declared,
-        exports,
+        quotas.clone(),
+        outputs,
         assigned,
     );
     spawn_until_stopped(&tasks, "assignments", assignments);
@@ -265,11 +273,15 @@ async fn start(
     spawn_until_stopped(&tasks, "addresses", external.advertise(admin.clone()));
     let ingress = ingress.map(|template| {
         let (sender, writes) = watch::channel(Default::default());
-        spawn_until_stopped(
-            &tasks,
-            "ingresses",
-            ingress::run(client.clone(), admin.clone(), services.clone(), sender),
+        let planning = ingress::run(
+            client.clone(),
+            admin.clone(),
+            services.clone(),
+            quotas.clone(),
+            rejections.clone(),
+            sender,
         );
+        spawn_until_stopped(&tasks, "ingresses", planning);
         IngressWriter { template, writes, pin: pins }
     });
     let leader = LeaderContext {
@@ -282,7 +294,8 @@ async fn start(
         sidecar,
         seal_key_file,
         persistent: config.persistent,
-        defaults: config.defaults,
+        quotas,
+        rejections,
         reference_grants: config.reference_grants,
     };
     Box::pin(leader::run(&leader, ingress.as_ref(), tasks.cancelled())).await;

@@ -6,6 +6,8 @@ use crate::config::GrantPolicy;
 use crate::events::EventRecorder;
 use crate::install_scope::InstallScope;
 use crate::pods::DeclaredSnapshot;
+use crate::quota::QuotaRules;
+use crate::rejections::RejectionLog;
 use causeway_api::context::ContextError;
 use kube::Client;
 use std::path::PathBuf;
@@ -28,7 +30,8 @@ pub(crate) struct LeaderContext {
     pub(crate) seal_key_file: PathBuf,
     /// Whether gateways keep their data when their pods are replaced.
     pub(crate) persistent: bool,
-    pub(crate) defaults: causeway_model::Defaults,
+    pub(crate) quotas: QuotaRules,
+    pub(crate) rejections: RejectionLog,
     /// Whether backends of routes in other namespaces need a ReferenceGrant.
     pub(crate) reference_grants: GrantPolicy,
 }

@@ -7,6 +7,7 @@ use crate::gateway_join::{self, AUDIENCE, JoinRateLimit};
 use crate::gateway_startup::OVERLAY_PORT;
 use crate::injection_webhook::{self, AdmissionReview};
 use crate::install_scope::InstallScope;
+use crate::quota::QuotaRules;
 use crate::validating_webhook;
 use axum::extract::{DefaultBodyLimit, State};
 use axum::http::header::AUTHORIZATION;
@@ -38,6 +39,7 @@ pub(crate) struct WebhookState {
     pub(crate) sidecar: InjectionSettings,
     pub(crate) cache: AdmissionCache,
     pub(crate) agents: bool,
+    pub(crate) quotas: QuotaRules,
     pub(crate) events: EventRecorder,
     /// Rate limit for join requests.
     pub(crate) rate: JoinRateLimit,
@@ -93,7 +95,7 @@ async fn validate(
     State(state): State<Arc<WebhookState>>,
     Json(review): Json<AdmissionReview>,
 ) -> Json<Value> {
-    Json(validating_webhook::review(review, &state.admin, &state.install.namespace).await)
+    Json(validating_webhook::review(review, &state.admin, &state.quotas).await)
 }
 
 /// Exchanges a gateway's service-account token for a join token.

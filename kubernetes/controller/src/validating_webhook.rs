@@ -6,9 +6,9 @@
 use crate::admin::{GatewayAdminApi, GatewayAdminError};
 use crate::injection_webhook::{AdmissionReview, review_response};
 use crate::kinds::SourceKind;
-use crate::resources::{document, document_id, rejected, spec};
+use crate::quota::QuotaRules;
+use crate::resources::{rejected, valid_document};
 use causeway_api::{ApplyProblem, ApplyResponse, DocumentError};
-use causeway_documents::check_documents;
 use http::Method;
 use kube::core::DynamicObject;
 use serde_json::{Value, json};
@@ -20,7 +20,7 @@ const TOKEN_PATH: &str = "spec.token";
 pub(crate) async fn review(
     review: AdmissionReview,
     admin: &GatewayAdminApi,
-    own_namespace: &str,
+    rules: &QuotaRules,
 ) -> Value {
     let request = review.request;
     let allowed = |warnings: Vec<String>| {
@@ -28,7 +28,7 @@ pub(crate) async fn review(
             "uid": request.uid, "allowed": true, "warnings": warnings
         })
     };
-    let response = match validate_object(request.object, own_namespace) {
+    let response = match validate_object(request.object, rules) {
         Ok(Some(document)) => allowed(warnings(admin, &document).await),
         Ok(None) => allowed(Vec::new()),
         Err(message) => {
@@ -40,21 +40,12 @@ pub(crate) async fn review(
 }
 
 /// Translates an object to its document and validates that offline.
-fn validate_object(object: Value, own_namespace: &str) -> Result<Option<Value>, String> {
+fn validate_object(object: Value, rules: &QuotaRules) -> Result<Option<Value>, String> {
     let object: DynamicObject =
         serde_json::from_value(object).map_err(|error| error.to_string())?;
     let kind = object.types.as_ref().map_or("", |types| &types.kind);
     let Some(source) = SourceKind::of(kind) else { return Ok(None) };
-    let Some(spec) = spec(source, &object, own_namespace).map_err(|rejection| rejection.message)?
-    else {
-        return Ok(None);
-    };
-    let document = document(&document_id(source, &object), &spec);
-    let mistakes = check_documents(std::slice::from_ref(&document));
-    if mistakes.is_empty() {
-        return Ok(Some(document));
-    }
-    Err(rejected(&mistakes.iter().collect::<Vec<_>>()).message)
+    valid_document(source, &object, &object, rules).map_err(|rejection| rejection.message)
 }
 
 /// Collects warnings from a dry run against the registry.
@@ -82,6 +73,11 @@ async fn warnings(admin: &GatewayAdminApi, document: &Value) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use causeway_model::Defaults;
+
+    fn rules(defaults: Defaults) -> QuotaRules {
+        QuotaRules { platform: "mesh".into(), defaults }
+    }
 
     fn policy(spec: &Value) -> Value {
         let metadata = json!({ "name": "callers", "namespace": "shop" });
@@ -94,14 +90,28 @@ mod tests {
     #[test]
     fn only_objects_that_can_never_be_valid_are_refused() {
         let good =
-            validate_object(policy(&json!({ "service": "payments" })), "mesh").unwrap().unwrap();
+            validate_object(policy(&json!({ "service": "payments" })), &rules(Defaults::V0_2))
+                .unwrap()
+                .unwrap();
         assert_eq!(good["spec"]["service"], "payments.shop");
-        let message =
-            validate_object(policy(&json!({ "service": "payments", "mode": "enforced" })), "mesh")
-                .unwrap_err();
+        let message = validate_object(
+            policy(&json!({ "service": "payments", "mode": "enforced" })),
+            &rules(Defaults::V0_2),
+        )
+        .unwrap_err();
         assert!(message.contains("spec.mode"), "{message}");
         let message =
-            validate_object(policy(&json!({ "service": "ledger.bank" })), "mesh").unwrap_err();
+            validate_object(policy(&json!({ "service": "ledger.bank" })), &rules(Defaults::V0_2))
+                .unwrap_err();
         assert!(message.contains("create it in bank"), "{message}");
+    }
+
+    #[test]
+    fn a_rule_whose_callers_have_no_value_is_refused_with_the_new_defaults() {
+        let open =
+            policy(&json!({ "service": "db", "rules": [{ "action": "allow", "from": null }] }));
+        assert!(validate_object(open.clone(), &rules(Defaults::V0_2)).is_ok());
+        let message = validate_object(open, &rules(Defaults::V0_3)).unwrap_err();
+        assert!(message.starts_with("spec.rules[0].from: it has no value"), "{message}");
     }
 }

@@ -33,8 +33,7 @@ pub use path::{GrpcPattern, PathPattern, RequestPath, RequestPathError};
 pub use pattern::{AccountPattern, DomainPattern, NamePattern};
 pub use selection::ClusterSelection;
 
-use crate::ParseError;
-use crate::Since;
+use crate::{NamespaceSelection, ParseError, PolicyTier, ServiceName, Since};
 use derive_more::Display;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -87,6 +86,9 @@ pub enum AccessAction {
     /// Denies, even if other rules allow.
     #[display("deny")]
     Deny,
+    /// Leaves the decision to the other policies. Only for the platform tier.
+    #[display("pass")]
+    Pass,
 }
 
 /// One rule: callers, operations and conditions. An omitted part matches everything.
@@ -142,6 +144,43 @@ struct AccessPolicyFields {
     /// without rules denies nothing else. A dry run does not ask the server.
     #[serde(default, skip_serializing_if = "Since::<4>::omit")]
     external_auth: Option<ExternalCheck>,
+    /// A platform policy is evaluated first. Its first matching rule denies a call, or passes it on
+    /// to the other policies; so does no match. On Kubernetes it must be in Causeway's namespace.
+    #[serde(default, skip_serializing_if = "Since::<5>::omit")]
+    tier: PolicyTier,
+    /// Limits a platform policy for *.* to the services of some namespaces.
+    #[serde(default, skip_serializing_if = "Since::<5>::omit")]
+    namespaces: Option<NamespaceSelection>,
+}
+
+impl AccessPolicyFields {
+    /// Checks the fields that only one tier has.
+    fn check_tier(&self) -> Result<(), ParseError> {
+        let is_platform = self.tier == PolicyTier::Platform;
+        let has = |action| self.rules.iter().any(|rule| rule.action == action);
+        let (field, rule) = if !is_platform && has(AccessAction::Pass) {
+            ("action: pass", "only the platform tier passes calls on: use allow, or set the tier")
+        } else if self.namespaces.is_some()
+            && !(is_platform && self.service == AccessTarget::Cluster)
+        {
+            ("namespaces", "it needs `tier: platform` and `service: \"*.*\"`")
+        } else if !is_platform {
+            return Ok(());
+        } else if has(AccessAction::Allow) {
+            ("action: allow", "the platform tier cannot allow what a namespace denies: use pass")
+        } else if self.rules.is_empty() {
+            ("rules", "a platform policy without rules denies nothing: add `action: deny`")
+        } else if !self.jwt.is_empty()
+            || self.external_auth.is_some()
+            || self.rules.iter().any(|rule| rule.when.is_some())
+        {
+            // a namespace's authorization server can change the headers that rules see
+            ("jwt, externalAuth or when", "the platform tier has none: use a policy without a tier")
+        } else {
+            return Ok(());
+        };
+        Err(ParseError::new("access policy field", field, rule))
+    }
 }
 
 impl AccessPolicy {
@@ -153,7 +192,8 @@ impl AccessPolicy {
     /// bytes of overhead each. With [`AccessPolicy::MAX_PER_SERVICE`] policies, a service takes
     /// half a megabyte in each of its sidecars.
     pub const MAX_SIZE: usize = 16 * 1024;
-    /// Maximum number of policies for one service, including namespace-wide ones.
+    /// Maximum number of policies for one service, including namespace-wide ones, but not those of
+    /// the platform tier.
     pub const MAX_PER_SERVICE: usize = 32;
 
     /// Creates a policy for `service` without token issuers. An enforced policy without rules
@@ -166,8 +206,27 @@ impl AccessPolicy {
         mode: AccessMode,
         rules: AccessRuleList,
     ) -> Result<Self, ParseError> {
-        AccessPolicyFields { service, mode, jwt: AccessList::default(), rules, external_auth: None }
-            .try_into()
+        let fields = AccessPolicyFields {
+            service,
+            mode,
+            jwt: AccessList::default(),
+            rules,
+            external_auth: None,
+            tier: PolicyTier::Namespace,
+            namespaces: None,
+        };
+        fields.try_into()
+    }
+
+    /// Its tier.
+    pub fn tier(&self) -> PolicyTier {
+        self.0.tier
+    }
+
+    /// Whether it applies to `service`.
+    pub fn covers(&self, service: &ServiceName) -> bool {
+        let selects = |namespaces: &NamespaceSelection| namespaces.selects(service.namespace());
+        self.0.service.covers(service) && self.0.namespaces.as_ref().is_none_or(selects)
     }
 
     /// The services that the policy applies to.
@@ -226,7 +285,8 @@ impl AccessPolicy {
 
     /// Whether it denies what no rule allows.
     pub fn denies_by_default(&self) -> bool {
-        self.0.external_auth.is_none() || !self.0.rules.is_empty()
+        self.0.tier == PolicyTier::Namespace
+            && (self.0.external_auth.is_none() || !self.0.rules.is_empty())
     }
 }
 
@@ -234,7 +294,9 @@ impl TryFrom<AccessPolicyFields> for AccessPolicy {
     type Error = ParseError;
 
     fn try_from(fields: AccessPolicyFields) -> Result<Self, ParseError> {
+        fields.check_tier()?;
         let size = fields.jwt.approx_size()
+            + fields.namespaces.approx_size()
             + fields.rules.approx_size()
             + fields.external_auth.approx_size();
         if size > Self::MAX_SIZE {
@@ -278,6 +340,12 @@ impl<T: ApproxSize> ApproxSize for Option<T> {
 impl ApproxSize for AccessRule {
     fn approx_size(&self) -> usize {
         OVERHEAD + self.from.approx_size() + self.to.approx_size() + self.when.approx_size()
+    }
+}
+
+impl ApproxSize for NamespaceSelection {
+    fn approx_size(&self) -> usize {
+        self.include.approx_size() + self.exclude.approx_size()
     }
 }
 

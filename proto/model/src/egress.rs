@@ -1,9 +1,13 @@
 //! The `EgressPolicy` kind: what workloads may connect to outside the mesh.
 
 use crate::route::{HostPattern, validate::checked};
-use crate::{AccessMode, AccountPattern, BoundedVec, IpNetwork, Label, ServiceName};
+use crate::{
+    AccessMode, AccountPattern, BoundedVec, IpNetwork, Label, NamespaceSelection, PolicyTier,
+    ServiceName, Since,
+};
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::de::Error;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::num::NonZeroU16;
 
 /// The specification of an `EgressPolicy` document.
@@ -25,6 +29,46 @@ pub struct EgressPolicy {
     /// leave the mesh are refused.
     #[serde(default)]
     pub allow: BoundedVec<EgressRule, 0, 256>,
+    /// A connection must be allowed by each tier that has a policy for the workload, so namespaces
+    /// can only narrow the platform's list. The platform tier needs allNamespaces.
+    #[serde(default, skip_serializing_if = "Since::<5>::omit")]
+    pub tier: PolicyTier,
+    /// Limits a platform policy to the workloads of some namespaces.
+    #[serde(default, skip_serializing_if = "Since::<5>::omit")]
+    pub namespaces: Option<NamespaceSelection>,
+}
+
+/// The encoding in the registry log and in messages, where fields cannot be skipped.
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "EgressPolicy")]
+struct StoredEgressPolicy {
+    service_accounts: Option<BoundedVec<AccountPattern, 1, 64>>,
+    all_namespaces: bool,
+    mode: AccessMode,
+    allow: BoundedVec<EgressRule, 0, 256>,
+    #[serde(with = "Since::<5>")]
+    tier: PolicyTier,
+    #[serde(with = "Since::<5>")]
+    namespaces: Option<NamespaceSelection>,
+}
+
+impl Serialize for EgressPolicy {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match serializer.is_human_readable() {
+            true => Self::serialize(self, serializer),
+            false => StoredEgressPolicy::serialize(self, serializer),
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for EgressPolicy {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let policy = match deserializer.is_human_readable() {
+            true => Self::deserialize(deserializer)?,
+            false => StoredEgressPolicy::deserialize(deserializer)?,
+        };
+        policy.validation_error().map_or(Ok(policy), |error| Err(D::Error::custom(error)))
+    }
 }
 
 /// Destinations outside the mesh.
@@ -46,14 +90,21 @@ pub struct EgressRule {
     pub via: Option<ServiceName>,
 }
 
-checked!(EgressPolicy);
 checked!(EgressRule);
 
 impl EgressPolicy {
     /// Maximum size as JSON, in bytes.
     pub const MAX_SIZE: usize = 16 * 1024;
-    /// Maximum number of policies for a namespace, so that they fit in one message to a sidecar.
+    /// Maximum number of policies for a namespace, without the platform tier.
     pub const MAX_PER_NAMESPACE: usize = 48;
+    /// The same with it. They fit in one message to a sidecar.
+    pub const MAX_PER_WORKLOAD: usize = Self::MAX_PER_NAMESPACE + PolicyTier::MAX_PLATFORM_POLICIES;
+
+    /// Whether it applies in `namespace`, if its own name is in `own`.
+    pub fn covers(&self, own: &Label, namespace: &Label) -> bool {
+        (self.all_namespaces || own == namespace)
+            && self.namespaces.as_ref().is_none_or(|namespaces| namespaces.selects(namespace))
+    }
 
     /// Whether it restricts `account` of its namespace.
     pub fn selects(&self, account: &Label) -> bool {
@@ -61,14 +112,22 @@ impl EgressPolicy {
         self.service_accounts.as_ref().is_none_or(|all| all.iter().any(matches))
     }
 
-    fn validation_errors(&self) -> Vec<String> {
+    fn validation_error(&self) -> Option<String> {
+        let is_platform = self.tier == PolicyTier::Platform;
+        if is_platform && !self.all_namespaces {
+            let error = "the platform tier needs `allNamespaces: true`: limit it with `namespaces`";
+            return Some(error.to_owned());
+        }
+        if !is_platform && self.namespaces.is_some() {
+            return Some("`namespaces` needs `tier: platform`".to_owned());
+        }
         let size = serde_json::to_vec(self).map_or(0, |json| json.len());
         let limit = Self::MAX_SIZE;
-        Vec::from_iter((size > limit).then(|| {
+        (size > limit).then(|| {
             format!(
                 "it takes {size} bytes as JSON: split it into policies of at most {limit} bytes"
             )
-        }))
+        })
     }
 }
 

@@ -40,6 +40,7 @@ mod spill_reason;
 mod stale_policy;
 mod text;
 mod text_enum;
+mod tier;
 mod version;
 mod vip;
 
@@ -80,5 +81,6 @@ pub use spiffe::{SpiffeId, SpiffeRole, TrustDomain};
 pub use spill_reason::SpillReason;
 pub use stale_policy::StalePolicy;
 pub use text_enum::TextEnum;
+pub use tier::{NamespaceSelection, PolicyTier};
 pub use version::{Lineage, REVISION_GAP, StaleVersion, Version};
 pub use vip::{Vip, VipName, VipRange};

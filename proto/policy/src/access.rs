@@ -1,5 +1,7 @@
 //! Evaluates the access policies of one service.
 //!
+//! - The platform tier comes first. In each of its policies, the first matching rule denies the
+//!   call or passes it on. The rest of this list is about the other policies.
 //! - A deny rule overrides all allow rules.
 //! - Once an enforced policy targets the service, anything that no rule allows is denied. A service
 //!   without one is open to every caller that can reach it.
@@ -30,8 +32,8 @@ pub use pending_headers::PendingHeaders;
 pub use request::{AccessRequest, Operation};
 
 use causeway_model::{
-    AccessAction, AccessMode, AccessPolicy, ClusterName, ClusterSelection, PolicyName, ServiceName,
-    SpiffeId, SpiffeRole, TrustDomain,
+    AccessAction, AccessMode, AccessPolicy, ClusterName, ClusterSelection, PolicyName, PolicyTier,
+    ServiceName, SpiffeId, SpiffeRole, TrustDomain,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -108,7 +110,7 @@ impl fmt::Display for RuleRef {
 #[must_use]
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum AccessOutcome {
-    /// Allowed, because no policy targets the service.
+    /// Allowed, because no policy targets the service, apart from platform policies that pass it.
     Open,
     /// Allowed by this rule, and denied by none.
     Allowed(RuleRef),
@@ -206,6 +208,7 @@ pub struct AccessRules {
 #[derive(Default)]
 struct RuleMatches<'a> {
     has_policy: bool,
+    platform_denies: Option<(&'a PolicyName, usize)>,
     denies: Option<(&'a PolicyName, usize)>,
     allows: Option<(&'a PolicyName, usize)>,
 }
@@ -218,7 +221,7 @@ impl AccessRules {
         policies: impl IntoIterator<Item = (&'a PolicyName, &'a Arc<AccessPolicy>)>,
         clusters: Arc<ClustersByDomain>,
     ) -> Self {
-        let own = policies.into_iter().filter(|(_, policy)| policy.service().covers(service));
+        let own = policies.into_iter().filter(|(_, policy)| policy.covers(service));
         let mut policies: Vec<_> =
             own.map(|(name, policy)| (name.clone(), Arc::clone(policy))).collect();
         policies.sort_by(|(a, _), (b, _)| a.cmp(b));
@@ -289,17 +292,16 @@ impl AccessRules {
             has_dry_run |= !is_enforced;
             all.has_policy |= policy.denies_by_default();
             enforced.has_policy |= is_enforced && policy.denies_by_default();
-            for (index, rule) in policy.rules().iter().enumerate() {
-                if !applies(
-                    rule.action,
-                    matching::rule(name, rule, (caller, cluster), operation),
-                    operation,
-                ) {
-                    continue;
-                }
-                all.add(rule.action, name, index);
+            let matching = policy.rules().iter().enumerate().filter(|(_, rule)| {
+                let truth = matching::rule(name, rule, (caller, cluster), operation);
+                applies(rule.action, truth, operation)
+            });
+            let tier = policy.tier();
+            let counted = if tier == PolicyTier::Platform { 1 } else { usize::MAX };
+            for (index, rule) in matching.take(counted) {
+                all.add(tier, rule.action, name, index);
                 if is_enforced {
-                    enforced.add(rule.action, name, index);
+                    enforced.add(tier, rule.action, name, index);
                 }
             }
         }
@@ -309,9 +311,12 @@ impl AccessRules {
         }
     }
 
-    /// The names of the policies for which `counts` is true.
+    /// The names of the policies outside the platform tier for which `counts` is true.
     fn names(&self, counts: impl Fn(&AccessPolicy) -> bool) -> Vec<PolicyName> {
-        let counted = self.policies.iter().filter(|(_, policy)| counts(policy));
+        let counted = self
+            .policies
+            .iter()
+            .filter(|(_, policy)| policy.tier() == PolicyTier::Namespace && counts(policy));
         counted.map(|(name, _)| name.clone()).collect()
     }
 }
@@ -320,21 +325,28 @@ impl AccessRules {
 fn applies(action: AccessAction, truth: Tristate, operation: &Operation<'_>) -> bool {
     match (action, operation) {
         // A matching request may still arrive on this stream.
-        (AccessAction::Allow, Operation::Opening { .. })
+        (AccessAction::Allow | AccessAction::Pass, Operation::Opening { .. })
         | (AccessAction::Deny, Operation::Opaque { .. } | Operation::Request { .. }) => {
             truth >= Tristate::Maybe
         }
-        (AccessAction::Deny, Operation::Opening { .. }) | (AccessAction::Allow, _) => {
-            truth == Tristate::Yes
-        }
+        (AccessAction::Deny, Operation::Opening { .. })
+        | (AccessAction::Allow | AccessAction::Pass, _) => truth == Tristate::Yes,
     }
 }
 
 impl<'a> RuleMatches<'a> {
-    fn add(&mut self, action: AccessAction, policy: &'a PolicyName, index: usize) {
-        let first = match action {
-            AccessAction::Allow => &mut self.allows,
-            AccessAction::Deny => &mut self.denies,
+    fn add(
+        &mut self,
+        tier: PolicyTier,
+        action: AccessAction,
+        policy: &'a PolicyName,
+        index: usize,
+    ) {
+        let first = match (tier, action) {
+            (PolicyTier::Platform, AccessAction::Deny) => &mut self.platform_denies,
+            (PolicyTier::Platform, _) | (_, AccessAction::Pass) => return,
+            (PolicyTier::Namespace, AccessAction::Allow) => &mut self.allows,
+            (PolicyTier::Namespace, AccessAction::Deny) => &mut self.denies,
         };
         first.get_or_insert((policy, index));
     }
@@ -346,6 +358,9 @@ impl<'a> RuleMatches<'a> {
             index,
             action,
         };
+        if let Some(first) = self.platform_denies {
+            return AccessOutcome::Denied(rule(first, AccessAction::Deny));
+        }
         match (self.denies, self.allows) {
             _ if !self.has_policy => AccessOutcome::Open,
             (Some(first), _) => AccessOutcome::Denied(rule(first, AccessAction::Deny)),

@@ -8,7 +8,7 @@ mod search_list;
 pub use search_list::SearchList;
 
 use causeway_model::route::HostPattern;
-use causeway_model::{AccessMode, EgressPolicy, EgressRule, PolicyName, ServiceName};
+use causeway_model::{AccessMode, EgressPolicy, EgressRule, PolicyName, PolicyTier, ServiceName};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
@@ -118,8 +118,32 @@ impl<'a> EgressRules<'a> {
         exits.flat_map(|rule| rule.hosts.iter().flatten())
     }
 
-    /// Rules with `via` win, so that a wider rule does not bypass an exit.
+    /// Both tiers must allow a connection. The platform's exit wins over a namespace's.
     pub fn decide(self, to: &OutsideDestination) -> EgressVerdict<'a> {
+        let own = self.decide_in(PolicyTier::Namespace, to);
+        match self.decide_in(PolicyTier::Platform, to) {
+            EgressVerdict::Allowed => own,
+            _ if own == EgressVerdict::Refused => own,
+            platform => platform,
+        }
+    }
+
+    /// The policies of the first tier that refuses `to`, or else all.
+    pub fn refusing(
+        self,
+        to: &OutsideDestination,
+    ) -> impl Iterator<Item = &'a PolicyName> + use<'a> {
+        let tiers = [PolicyTier::Platform, PolicyTier::Namespace];
+        let tier =
+            tiers.into_iter().find(|tier| self.decide_in(*tier, to) == EgressVerdict::Refused);
+        let policies =
+            self.counted().filter(move |(_, policy)| tier.is_none_or(|tier| policy.tier == tier));
+        policies.map(|(name, _)| name)
+    }
+
+    /// The verdict of one tier. Rules with `via` win, so that a wider rule does not bypass an exit.
+    pub fn decide_in(self, tier: PolicyTier, to: &OutsideDestination) -> EgressVerdict<'a> {
+        let policies = || self.counted().map(|(_, policy)| policy).filter(|one| one.tier == tier);
         let lists = |rule: &EgressRule, name| {
             rule.hosts.iter().flatten().any(|pattern| pattern.covers(name))
         };
@@ -129,19 +153,23 @@ impl<'a> EgressRules<'a> {
                     && (to.stated_name().is_none()
                         || to.stated_names().any(|name| lists(rule, name)))
         };
-        match self.for_port(to.addr.port()).filter(allows).min_by_key(|rule| rule.via.is_none()) {
+        let rules = policies().flat_map(|policy| &policy.allow);
+        let rules = rules.filter(|rule| has_port(rule, to.addr.port()));
+        match rules.filter(allows).min_by_key(|rule| rule.via.is_none()) {
             Some(rule) => rule.via.as_ref().map_or(EgressVerdict::Allowed, EgressVerdict::Via),
-            None if self.counted().next().is_none() => EgressVerdict::Allowed,
+            None if policies().next().is_none() => EgressVerdict::Allowed,
             None => EgressVerdict::Refused,
         }
     }
 
     fn for_port(self, port: u16) -> impl Iterator<Item = &'a EgressRule> {
         let rules = self.counted().flat_map(|(_, policy)| &policy.allow);
-        rules.filter(move |rule| {
-            rule.ports.as_ref().is_none_or(|all| all.iter().any(|listed| listed.get() == port))
-        })
+        rules.filter(move |rule| has_port(rule, port))
     }
+}
+
+fn has_port(rule: &EgressRule, port: u16) -> bool {
+    rule.ports.as_ref().is_none_or(|all| all.iter().any(|listed| listed.get() == port))
 }
 
 #[cfg(test)]

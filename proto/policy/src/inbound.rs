@@ -43,6 +43,9 @@ impl InboundDecision {
     }
 }
 
+/// The ports whose server is outside the mesh and not allowed by egress policies, with the cause.
+pub type ClosedExits = BTreeMap<(ServiceName, PortKey), String>;
+
 /// Who may do what on this workload's services, compiled from a snapshot of the cluster's desired
 /// state. With no served services it refuses everything.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,6 +55,7 @@ pub struct InboundPolicy {
     exports: ExportSet,
     access: BTreeMap<ServiceName, AccessRules>,
     application: PortBindings,
+    closed_exits: ClosedExits,
 }
 
 impl InboundPolicy {
@@ -74,6 +78,7 @@ impl InboundPolicy {
             exports: ExportSet::new(exported),
             access,
             application: PortBindings::default(),
+            closed_exits: ClosedExits::new(),
         }
     }
 
@@ -81,6 +86,12 @@ impl InboundPolicy {
     #[must_use]
     pub fn with_application(self, application: PortBindings) -> Self {
         Self { application, ..self }
+    }
+
+    /// Refuses all calls to these ports.
+    #[must_use]
+    pub fn with_closed_exits(self, closed_exits: ClosedExits) -> Self {
+        Self { closed_exits, ..self }
     }
 
     /// Whether any policy has an authorization server.
@@ -344,6 +355,13 @@ impl InboundPolicy {
         };
         if ports.protocol(port).is_none() {
             return Err(RefuseReason::PortUnknown { service: service.clone(), port });
+        }
+        let mut closed = self.closed_exits.iter();
+        if let Some((_, cause)) = closed.find(|((name, key), _)| name == service && *key == port) {
+            return Err(RefuseReason::ExitClosed {
+                service: service.clone(),
+                cause: cause.clone(),
+            });
         }
         Ok(())
     }

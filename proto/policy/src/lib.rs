@@ -20,5 +20,5 @@ pub use dry_run::DryRunCounter;
 pub use egress::{EgressRules, EgressVerdict, OutsideDestination, SearchList};
 pub use export_set::ExportSet;
 pub use inbound::{
-    InboundDecision, InboundPolicy, PortBinding, PortBindings, PortScope, RefuseReason,
+    ClosedExits, InboundDecision, InboundPolicy, PortBinding, PortBindings, PortScope, RefuseReason,
 };

@@ -89,6 +89,8 @@ pub const INCARNATIONS: u16 = 10;
 pub const POLICY_DIGESTS: u16 = 10;
 /// The first protocol version in which endpoints can have names.
 pub const MEMBER_NAMES: u16 = 10;
+/// The first protocol version in which policies have a [tier](causeway_model::PolicyTier).
+pub const PLATFORM_TIER: u16 = 10;
 
 /// From [`ADDRESSES`] on, the protocol version and the format version advance together.
 const FORMAT_OFFSET: u16 = ADDRESSES - format::BASELINE;

@@ -1,6 +1,6 @@
 //! Catalog size limits. Peers and token holders can trigger commands, so everything is bounded.
 
-use causeway_model::{AccessPolicy, EgressPolicy, Revocation, Route};
+use causeway_model::{AccessPolicy, EgressPolicy, PolicyTier, Revocation, Route};
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
@@ -96,6 +96,9 @@ pub enum CatalogLimit {
     /// Egress policies of one namespace.
     #[display("egress policies per namespace")]
     NamespaceEgressPolicies,
+    /// Access policies of one service, or egress policies, in the platform tier.
+    #[display("platform policies for one service or for egress")]
+    PlatformPolicies,
 }
 
 impl CatalogLimit {
@@ -112,6 +115,7 @@ impl CatalogLimit {
             Self::Addresses => 16,
             Self::EgressPolicies => 4_096,
             Self::NamespaceEgressPolicies => EgressPolicy::MAX_PER_NAMESPACE,
+            Self::PlatformPolicies => PolicyTier::MAX_PLATFORM_POLICIES,
             Self::Epochs => 4,
             Self::Attestors => 32,
             Self::Revocations => Revocation::MAX_PER_DOMAIN,

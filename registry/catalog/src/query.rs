@@ -222,7 +222,8 @@ impl Catalog {
             AccessTarget::Cluster,
         ];
         let names = targets.into_iter().filter_map(|target| self.by_target.get(&target)).flatten();
-        names.filter_map(|name| self.access.get_key_value(name))
+        let policies = names.filter_map(|name| self.access.get_key_value(name));
+        policies.filter(|(_, policy)| policy.covers(service))
     }
 
     /// The routes after `name`; all of them if `name` is `None`.

@@ -234,6 +234,11 @@ impl ControlClient {
         self.shared.config.published.assigned.subscribe()
     }
 
+    /// The egress policies of this workload. `None` until a gateway has sent them.
+    pub fn egress(&self) -> watch::Receiver<Option<Arc<causeway_wire::control::EgressPolicies>>> {
+        self.shared.config.published.egress.subscribe()
+    }
+
     /// The ports that were assigned so far. It is never older than [`Self::assigned`].
     pub fn assignment_history(&self) -> watch::Receiver<Arc<AssignmentHistory>> {
         self.shared.config.published.history.subscribe()

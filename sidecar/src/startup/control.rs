@@ -2,6 +2,7 @@
 
 use super::closed_sockets::ClosedSocketUpdater;
 use crate::config::{SidecarConfig, services};
+use crate::egress::closed_exits;
 use crate::inbound::SilenceHold;
 use crate::names::ServiceWatch;
 use crate::peer::{InstanceDiscovery, TrustMonitor, own_addresses};
@@ -132,6 +133,7 @@ pub(super) fn policy(
     let mut assigned = control.assigned();
     let mut backends = control.backend_policies();
     let mut defaults = control.defaults();
+    let mut egress = control.egress();
     let config = config.clone();
     let control = control.clone();
     let ports = served.clone();
@@ -156,9 +158,11 @@ pub(super) fn policy(
             defaults: *control.defaults().borrow(),
         };
         let application = sources.bind(&mut rules, rules_of);
-        Arc::new(
-            InboundPolicy::new(own.clone(), served, exports, rules).with_application(application),
-        )
+        // gateways send them before the access policies
+        let egress = control.egress().borrow().clone().unwrap_or_default();
+        let exits = closed_exits(&config, &egress, sources.defaults);
+        let policy = InboundPolicy::new(own.clone(), served, exports, rules);
+        Arc::new(policy.with_application(application).with_closed_exits(exits))
     };
     let (sender, policy) = watch::channel(compile());
     let sender = Mutex::new(sender);
@@ -175,6 +179,7 @@ pub(super) fn policy(
                 changed = assigned.changed() => if changed.is_err() { return },
                 changed = served.changed() => if changed.is_err() { return },
                 changed = defaults.changed() => if changed.is_err() { return },
+                changed = egress.changed() => if changed.is_err() { return },
                 changed = backends.changed() => if changed.is_err() { return },
             }
             on_change();

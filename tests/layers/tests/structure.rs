@@ -175,8 +175,8 @@ fn serialized_fields(version: u16) -> BTreeSet<String> {
     for module in trees.flat_map(|tree| tree.0.into_values()) {
         let is_route = relative(&module.file).starts_with("proto/model/src/route");
         for item in &module.items {
-            // StoredPolicy is the binary form of the first
-            let json_types = ["AccessPolicyFields", "BackendEntry"];
+            // StoredPolicy and StoredEgressPolicy are the binary forms of the first two
+            let json_types = ["AccessPolicyFields", "EgressPolicy", "BackendEntry"];
             let is_json = match item {
                 syn::Item::Struct(found) if json_types.iter().any(|name| found.ident == name) => {
                     true

@@ -1,3 +1,7 @@
 {{- if .Values.definitions }}
-{{ .Files.Get "definitions.yaml" }}
+{{- $definitions := .Files.Get "definitions.yaml" }}
+{{- if eq (include "causeway.defaults" .) "0.3" }}
+{{- $definitions = replace "#0.3 " "" $definitions }}
+{{- end }}
+{{ $definitions }}
 {{- end }}

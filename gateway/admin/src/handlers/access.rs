@@ -16,9 +16,10 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
 use causeway_api::{
     AccessRuleRef, AccessTestDecision, AccessTestRequest, AccessTestResponse, HttpTestRequest,
 };
+use causeway_catalog::Catalog;
 use causeway_gateway_state::{GatewayState, explain_access, inbound_policy};
 use causeway_model::{
-    AccessPolicy, AccessPort, ClaimName, PolicyName, PortKey, ReasonCode, ServiceName,
+    AccessPolicy, AccessPort, ClaimName, PolicyName, PolicyTier, PortKey, ReasonCode, ServiceName,
 };
 use causeway_policy::{
     AccessOutcome, AccessRequest, Caller, Claims, InboundDecision, InboundPolicy, Operation,
@@ -62,11 +63,17 @@ pub(super) async fn test_access(
         &service.to_string(),
         "it cannot be called in this cluster",
     );
+    let ruling =
+        |outcome: &AccessOutcome| ruling(outcome, deciding_tier(&catalog, &service, outcome));
+    let enforced = match &decision.access {
+        Some(verdict) => AccessTestDecision { message, ..ruling(&verdict.outcome) },
+        None => refusal_to_api(&decision, message),
+    };
     Ok(Json(AccessTestResponse {
         revision: catalog.revision().0,
         from: caller.id().caller_text(),
         to: format!("{service}:{port}"),
-        ruling: decision_to_api(&decision, message),
+        ruling: enforced,
         dry_run: decision.access.and_then(|verdict| verdict.dry_run).as_ref().map(ruling),
         warnings: caller_unknown.into_iter().chain(service_unknown).collect(),
     }))
@@ -141,19 +148,32 @@ impl TestRequestHead {
     }
 }
 
-fn decision_to_api(decision: &InboundDecision, message: String) -> AccessTestDecision {
-    match (&decision.access, &decision.refused) {
-        (Some(verdict), _) => AccessTestDecision { message, ..ruling(&verdict.outcome) },
-        (None, refused) => AccessTestDecision {
-            allowed: refused.is_none(),
-            reason: refused.as_ref().map_or(ReasonCode::Allowed, |refused| refused.reason()).into(),
-            message,
-            rule: None,
-        },
+/// For a `decision` that was made before policies were evaluated.
+fn refusal_to_api(decision: &InboundDecision, message: String) -> AccessTestDecision {
+    let refused = decision.refused.as_ref();
+    AccessTestDecision {
+        allowed: refused.is_none(),
+        reason: refused.map_or(ReasonCode::Allowed, |refused| refused.reason()).into(),
+        message,
+        rule: None,
+        tier: None,
     }
 }
 
-fn ruling(ruling: &AccessOutcome) -> AccessTestDecision {
+/// `None` if `service` has no policy of the platform tier.
+fn deciding_tier(
+    catalog: &Catalog,
+    service: &ServiceName,
+    outcome: &AccessOutcome,
+) -> Option<PolicyTier> {
+    catalog
+        .access_policies_of(service)
+        .find(|(_, policy)| policy.tier() == PolicyTier::Platform)?;
+    let policy = outcome.rule().and_then(|rule| catalog.access_policy(&rule.policy));
+    Some(policy.map(|policy| policy.tier()).unwrap_or_default())
+}
+
+fn ruling(ruling: &AccessOutcome, tier: Option<PolicyTier>) -> AccessTestDecision {
     let rule = ruling.rule().map(|rule| AccessRuleRef {
         policy: rule.policy.to_string(),
         index: rule.index,
@@ -165,6 +185,7 @@ fn ruling(ruling: &AccessOutcome) -> AccessTestDecision {
         reason: reason.into(),
         message: ruling.to_string(),
         rule,
+        tier: tier.map(|tier| tier.to_string()),
     }
 }
 

@@ -11,7 +11,8 @@ use axum::extract::State;
 use axum::http::{Method, StatusCode};
 use axum::{Extension, Json};
 use causeway_api::{
-    AssignmentsRequest, EmptyResponse, ListenerAssignment, PortAssignment, ServiceAssignment,
+    AssignmentsRequest, EmptyResponse, ListenerAssignment, MAX_REJECTED_EXAMPLES,
+    MAX_REJECTED_NAMESPACES, PortAssignment, RejectedObjects, ServiceAssignment,
 };
 use causeway_gateway_state::{GatewayState, PlatformMirror};
 use causeway_model::inventory::{InventoryUpdate, MAX_ADDRESSES};
@@ -23,6 +24,7 @@ use causeway_wire::control::{
 };
 use serde::Deserialize;
 use serde_json::value::RawValue;
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Instant;
@@ -34,6 +36,9 @@ const MAX_OBJECTS: usize = 250_000;
 /// Maximum number of JSON values in a request. Those of a platform average over 10 bytes, so it
 /// reaches the limit of the body first.
 const MAX_VALUES: usize = 1_600_000;
+const MAX_NAMESPACE_BYTES: usize = 63;
+/// Maximum length of the text about one rejected object.
+const MAX_EXAMPLE_BYTES: usize = 2048;
 
 /// The maps of an [`AssignmentsRequest`], not yet decoded.
 #[derive(Default, Deserialize)]
@@ -66,9 +71,14 @@ pub(super) async fn store(
     let change = if method == Method::PUT { replace } else { update };
     let work = move || {
         check_counts(&body)?;
-        let request = parse_json(&body)?;
+        let mut request: AssignmentsRequest = parse_json(&body)?;
         drop(body);
+        let rejected = request.rejected.take();
+        rejected.iter().try_for_each(check_rejected)?;
         change(&state.platform, request)?;
+        if let Some(rejected) = rejected {
+            state.platform.set_rejected(rejected);
+        }
         actions.record_unless_repeated(
             &actor,
             "assign-services",
@@ -129,6 +139,17 @@ fn check_counts(body: &[u8]) -> Result<(), ApiError> {
 fn check(name: &dyn Display, count: usize, what: &str, most: usize) -> Result<(), ApiError> {
     let message = || format!("{name} has {count} {what}; the limit is {most}");
     if count > most { Err(ApiError::invalid("inventory", message())) } else { Ok(()) }
+}
+
+fn check_rejected(rejected: &BTreeMap<String, RejectedObjects>) -> Result<(), ApiError> {
+    check(&"rejected", rejected.len(), "namespaces", MAX_REJECTED_NAMESPACES)?;
+    for (namespace, RejectedObjects { examples, .. }) in rejected {
+        check(&"a namespace in rejected", namespace.len(), "bytes", MAX_NAMESPACE_BYTES)?;
+        check(namespace, examples.len(), "examples", MAX_REJECTED_EXAMPLES)?;
+        let longest = examples.iter().map(String::len).max().unwrap_or(0);
+        check(namespace, longest, "bytes in an example", MAX_EXAMPLE_BYTES)?;
+    }
+    Ok(())
 }
 
 /// Takes the inventory out of `request` and checks its limits, given `stored` objects.

@@ -1,7 +1,7 @@
 //! Gathers what only this gateway can know about itself. Other gateways ask for the causes.
 
 use super::findings::{CheckFindings, local, set_age};
-use super::{Reason, certificates, company_ca, disk, host};
+use super::{Reason, certificates, company_ca, disk, host, rejected_objects};
 use causeway_api::LocationKind;
 use causeway_api::diagnosis::CauseLocation;
 use causeway_gateway_state::{ClusterReplica, GatewayState};
@@ -29,6 +29,8 @@ pub(crate) fn check(state: &GatewayState) -> CheckFindings {
     let reason = expired_for.map_or(Reason::CertificateExpiring, |_| Reason::CertificateExpired);
     set_age(found.add(reason, &here, certificates::gateway_svid(validity, wall_time)), expired_for);
     check_signing(&state.replica, &here, &mut found);
+    // only the leading controller applies documents
+    rejected_objects::check(state, &mut found);
 
     let paths = state.forwarder.paths().into_iter();
     let routes: Vec<_> =

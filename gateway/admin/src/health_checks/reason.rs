@@ -91,6 +91,7 @@ reasons! {
     RegistryLag = "registry-lag", Mesh, "has a replica that is behind";
     ServiceConflict = "service-conflict", Policy, "excludes conflicting service definitions";
     ImportLimit = "import-limit", Mesh, "offers more services than can be imported";
+    RejectedObject = "rejected-object", Policy, "has Kubernetes objects that were rejected";
     PolicyBypass = "policy-bypass", Policy, "has access policies that can be bypassed";
     RemovedMemberLinked = "removed-member-linked", Policy,
         "was removed from the federation but is still linked";

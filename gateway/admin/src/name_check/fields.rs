@@ -31,6 +31,7 @@ const ROUTE: &str = "Route";
 const EGRESS: &str = "EgressPolicy";
 const CHECKS_FAIL: &str = "the requests that need this server fail";
 const RULE_MATCHES_NOTHING: &str = "this part of the rule matches no caller";
+const SELECTS_NOTHING: &str = "this entry selects no namespace";
 const ROUTE_UNUSED: &str = "this part of the route applies to no caller";
 
 pub(super) static FIELDS: &[NameField] = &[
@@ -41,6 +42,8 @@ pub(super) static FIELDS: &[NameField] = &[
     field(POLICY, "spec.rules[].from[].clusterSelector", NameKind::Selector, RULE_MATCHES_NOTHING),
     field(POLICY, "spec.rules[].from[].namespace", NameKind::CallerNamespace, RULE_MATCHES_NOTHING),
     field(POLICY, "spec.rules[].from[].serviceAccount", NameKind::Account, RULE_MATCHES_NOTHING),
+    field(POLICY, "spec.namespaces.include[]", NameKind::CallerNamespace, SELECTS_NOTHING),
+    field(POLICY, "spec.namespaces.exclude[]", NameKind::New, ""),
     field(ROUTE, "spec.parentRefs[].name", NameKind::Service, "the route has no effect"),
     field(ROUTE, "spec.parentRefs[].from[].namespace", NameKind::CallerNamespace, ROUTE_UNUSED),
     field(ROUTE, "spec.parentRefs[].from[].serviceAccount", NameKind::Account, ROUTE_UNUSED),
@@ -89,6 +92,8 @@ pub(super) static FIELDS: &[NameField] = &[
     ),
     field(EGRESS, "metadata.name", NameKind::CallerNamespace, "the policy restricts no workload"),
     field(EGRESS, "spec.serviceAccounts[]", NameKind::Account, "this entry restricts no workload"),
+    field(EGRESS, "spec.namespaces.include[]", NameKind::CallerNamespace, SELECTS_NOTHING),
+    field(EGRESS, "spec.namespaces.exclude[]", NameKind::New, ""),
     field(EGRESS, "spec.allow[].via", NameKind::Service, "these connections fail"),
     field("Export", "metadata.name", NameKind::LocalService, "nothing is offered until it exists"),
     field(

@@ -44,7 +44,7 @@ impl NameChecker {
         let catalog = self.state.replica.catalog();
         let outsiders: Vec<String> = (catalog.links().map(|link| &link.peer.name))
             .filter(|name| catalog.cluster_labels(name).is_none())
-            .filter(|name| catalog.exports_to(name).any(|to| policy.service().covers(&to.service)))
+            .filter(|name| catalog.exports_to(name).any(|to| policy.covers(&to.service)))
             .map(ToString::to_string)
             .collect();
         let names = (!outsiders.is_empty()).then(|| join_limited(outsiders.iter(), 5, ", "))?;

@@ -164,7 +164,9 @@ mod tests {
         let spec: Arc<AccessPolicy> = serde_json::from_value(full()).unwrap();
         let mut schema = spec_schema::<AccessPolicy>();
         // No value has all its fields, because they exclude each other.
-        assert!(schema["properties"].as_object_mut().unwrap().remove("externalAuth").is_some());
+        for field in ["externalAuth", "tier", "namespaces"] {
+            assert!(schema["properties"].as_object_mut().unwrap().remove(field).is_some());
+        }
         has_fields_of(&schema, &AccessPolicy::to_json(&spec).unwrap(), "spec");
     }
 }

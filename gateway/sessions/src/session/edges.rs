@@ -4,8 +4,12 @@ use super::SidecarSession;
 use crate::stream::SidecarSessionError;
 use causeway_gateway_state::service_access;
 use causeway_model::ingress::{IngressEntries, backend_services, difference};
-use causeway_model::{Revision, ServiceName, SpiffeRole};
-use causeway_wire::control::{Advice, BackendAccess, EgressPolicies, IngressUpdate, MESH_EDGES};
+use causeway_model::{
+    AccessMode, EgressPolicy, PolicyName, PolicyTier, Revision, ServiceName, SpiffeRole,
+};
+use causeway_wire::control::{
+    Advice, BackendAccess, EgressPolicies, IngressUpdate, MESH_EDGES, PLATFORM_TIER,
+};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -28,6 +32,28 @@ impl SentEdges {
     }
 }
 
+/// Rewrites `policies` for a sidecar that knows only one tier. If both tiers are enforced, they
+/// then allow nothing, and the result is false.
+fn merge_tiers(policies: &mut Vec<(PolicyName, Arc<EgressPolicy>)>) -> bool {
+    let is_enforced = |policy: &EgressPolicy| policy.mode == AccessMode::Enforce;
+    let has = |tier| policies.iter().any(|(_, policy)| policy.tier == tier && is_enforced(policy));
+    if !has(PolicyTier::Platform) {
+        policies.retain(|(_, policy)| policy.tier == PolicyTier::Namespace);
+        return true;
+    }
+    let has_both = has(PolicyTier::Namespace);
+    policies.retain(|(_, policy)| policy.tier == PolicyTier::Platform);
+    for (_, policy) in policies {
+        let policy = Arc::make_mut(policy);
+        policy.tier = PolicyTier::Namespace;
+        policy.namespaces = None;
+        if has_both {
+            policy.allow = Default::default();
+        }
+    }
+    !has_both
+}
+
 impl SidecarSession<'_> {
     /// Sends an ingress the policies of its backends first.
     pub(super) async fn send_egress_policies(&mut self) -> Result<(), SidecarSessionError> {
@@ -37,7 +63,13 @@ impl SidecarSession<'_> {
         if self.sent_edges.egress.replace(changed) == Some(changed) {
             return Ok(());
         }
-        let policies = catalog.egress_policies_of(&self.sidecar.identity);
+        let mut policies = catalog.egress_policies_of(&self.sidecar.identity);
+        if self.sidecar.protocol < PLATFORM_TIER && !merge_tiers(&mut policies) {
+            let message = "this release cannot combine the platform's egress policies with others, \
+                so it allows nothing: upgrade it";
+            let reason = "egress-unenforced".to_owned();
+            self.out.send(Advice { reason, message: message.to_owned() }).await?;
+        }
         if self.sidecar.protocol >= MESH_EDGES {
             return self.out.send(EgressPolicies { revision: catalog.revision(), policies }).await;
         }

@@ -5,11 +5,15 @@ mod selectors;
 mod tests;
 
 use causeway_catalog::Catalog;
-use causeway_model::{AccessMode, AccessPolicy, AccessTarget, ClusterFacts, ServiceName};
+use causeway_model::{
+    AccessMode, AccessPolicy, AccessTarget, ClusterFacts, PolicyTier, ServiceName,
+};
 use causeway_policy::{
     AccessRules, Caller, ClustersByDomain, InboundDecision, InboundPolicy, Operation,
 };
-use causeway_wire::control::{ACCESS_POLICIES, CLUSTER_SELECTORS, INNER_CLAIMS, ServiceAccess};
+use causeway_wire::control::{
+    ACCESS_POLICIES, CLUSTER_SELECTORS, INNER_CLAIMS, PLATFORM_TIER, ServiceAccess,
+};
 use causeway_wire::view::PolicyDigest;
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +24,9 @@ use std::sync::Arc;
 pub fn min_enforcing_version(catalog: &Catalog, service: &ServiceName) -> u16 {
     let all = catalog.access_policies_of(service).map(|(_, policy)| policy);
     let from = |policy: &Arc<AccessPolicy>| {
-        if selectors::by_name(catalog, policy).is_none() {
+        if policy.tier() == PolicyTier::Platform {
+            PLATFORM_TIER
+        } else if selectors::by_name(catalog, policy).is_none() {
             CLUSTER_SELECTORS
         } else if policy.denies_by_nested_claims() {
             INNER_CLAIMS
@@ -60,7 +66,12 @@ pub fn service_access(
     protocol: u16,
 ) -> ServiceAccess {
     let has_selectors = protocol >= CLUSTER_SELECTORS;
+    let is_too_new =
+        |policy: &AccessPolicy| policy.tier() == PolicyTier::Platform && protocol < PLATFORM_TIER;
     let readable = |policy: &Arc<AccessPolicy>| match has_selectors {
+        _ if is_too_new(policy) => {
+            policy.denying_all().with_service(AccessTarget::Service(service.clone())).into()
+        }
         true => policy.clone(),
         false => {
             let named =
@@ -73,15 +84,17 @@ pub fn service_access(
             }
         }
     };
-    let policies = catalog.access_policies_of(service);
+    let policies = catalog
+        .access_policies_of(service)
+        .filter(|(_, policy)| !is_too_new(policy) || policy.mode() == AccessMode::Enforce);
     let policies: Vec<_> =
         policies.map(|(name, policy)| (name.clone(), readable(policy))).collect();
     // the sidecar also names the clusters of its callers in metrics and logs
     let needs_clusters =
         catalog.links().len() > 0 || policies.iter().any(|(_, policy)| policy.matches_on_cluster());
     let clusters = if needs_clusters { clusters_by_domain(own, catalog) } else { BTreeMap::new() };
-    let selections =
-        if has_selectors { selectors::selections(catalog, service, &clusters) } else { Vec::new() };
+    let sent = policies.iter().map(|(_, policy)| policy);
+    let selections = selectors::selections(catalog, sent, &clusters);
     let clusters = clusters.into_iter().collect();
     ServiceAccess { service: service.clone(), policies, clusters, selections }
 }
@@ -114,7 +127,8 @@ pub fn inbound_policy(
 ) -> InboundPolicy {
     let ports = catalog.service(service).map(|known| (service.clone(), known.ports.clone()));
     let clusters = Arc::new(clusters_by_domain(own, catalog));
-    let selections = selectors::selections(catalog, service, &clusters);
+    let own_policies = catalog.access_policies_of(service).map(|(_, policy)| policy);
+    let selections = selectors::selections(catalog, own_policies, &clusters);
     let rules = AccessRules::for_service(service, catalog.access_policies_of(service), clusters);
     InboundPolicy::new(
         own.trust_domain.clone(),

@@ -8,6 +8,7 @@ use super::assignments::AssignmentTable;
 use super::ingresses::IngressTable;
 use super::name_scope::may_fail_over;
 use super::{ChangeFeed, ClusterReplica, LinkTable, LiveWorkloads, StateChange};
+use causeway_api::RejectedObjects;
 use causeway_inventory::{
     Inventory, InventoryChange, MeshOffers, NamedInstance, WorkloadAddresses,
 };
@@ -17,7 +18,7 @@ use causeway_presence::{PresenceEvent, PresenceTracker, WorkloadRow};
 use causeway_wire::control::Assigned;
 use closed_sockets::ClosedSocketTable;
 use parking_lot::Mutex;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -71,6 +72,8 @@ pub struct PlatformTable {
     pub assignments: AssignmentTable,
     /// The addresses that it reported, if any.
     pub platform: Option<PlatformState>,
+    /// The objects that it has rejected, by namespace.
+    pub rejected: BTreeMap<String, RejectedObjects>,
     /// Changes whenever `platform` may have.
     pub(super) version: u64,
 }
@@ -119,7 +122,7 @@ impl PlatformMirror {
         let live = self.workloads.read();
         let mut table = self.table.lock();
         // freed first, so that the new indexes reuse its memory
-        table.platform = None;
+        let closed = table.platform.take().map(|before| before.closed).unwrap_or_default();
         table.version += 1;
         table.platform = all.map(|all| {
             let mut inventory = Inventory::new(self.replica.node.cluster().trust_domain.clone());
@@ -128,7 +131,6 @@ impl PlatformMirror {
             for present in live.presence.workloads() {
                 workloads.set(present.row.workload, present.row.addresses().collect());
             }
-            let closed = ClosedSocketTable::default();
             let mut platform = PlatformState { inventory, workloads, closed };
             let all: Vec<_> = live.presence.workloads().map(|one| one.row.workload).collect();
             platform.update_closed(&live.presence, &all);
@@ -139,6 +141,11 @@ impl PlatformMirror {
         self.changes.notify(StateChange::Inventory(None));
         self.changes.notify_services(names.unwrap_or_default());
         self.changes.notify(StateChange::Assignments(None));
+    }
+
+    /// Replaces [`PlatformTable::rejected`].
+    pub fn set_rejected(&self, rejected: BTreeMap<String, RejectedObjects>) {
+        self.table.lock().rejected = rejected;
     }
 
     /// Locks the configuration of ingresses. Hold no other lock meanwhile.

@@ -18,13 +18,17 @@ use kube::runtime::watcher::Event;
 use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Api, Client, Resource, ResourceExt};
 use serde::de::DeserializeOwned;
+use std::collections::HashMap;
 use std::fmt::Debug;
 use std::hash::Hash;
 use std::sync::Arc;
 
 /// Everything that the watches have delivered.
+#[derive(Default)]
 pub(super) struct ClusterCache {
     pub(super) pods: PodServices,
+    /// By UID.
+    pub(super) pod_names: HashMap<Arc<str>, Box<str>>,
     pub(super) inventory: ClusterInventory,
 }
 
@@ -128,6 +132,7 @@ impl WatchedObject for PodObject {
     }
 
     fn set(&self, cache: &mut ClusterCache) {
+        cache.pod_names.insert(self.key(), self.name_any().into());
         // An ingress is a caller in the mesh, but its own Service is outside.
         if self.labels().get(causeway_inject::SIDECAR).is_some_and(|label| label == INGRESS) {
             cache.pods.observe_revision(&self.metadata);
@@ -142,6 +147,7 @@ impl WatchedObject for PodObject {
     }
 
     fn remove(key: &Arc<str>, cache: &mut ClusterCache) {
+        cache.pod_names.remove(key);
         cache.pods.remove_sidecar(key);
         cache.pods.set_instance(key, None);
         cache.inventory.instances.set(key.to_string(), None);
@@ -149,7 +155,7 @@ impl WatchedObject for PodObject {
 
     fn keys(cache: &ClusterCache) -> Vec<Arc<str>> {
         let instances = cache.inventory.instances.keys().into_iter().map(Arc::from);
-        instances.chain(cache.pods.sidecar_uids()).collect()
+        instances.chain(cache.pods.sidecar_uids()).chain(cache.pod_names.keys().cloned()).collect()
     }
 }
 

@@ -5,6 +5,7 @@ use crate::clusterset::{
 };
 use crate::install_scope::FIELD_MANAGER;
 use crate::labels::{IMPORT_NAME, IMPORTED_LABEL, SERVICE_NAME, SOURCE_CLUSTER};
+use crate::quota::namespace_of;
 use causeway_api::{ListenerAssignment, OfferInfo};
 use k8s_openapi::api::core::v1::{ObjectReference, Service, ServicePort, ServiceSpec};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort, EndpointSlice};
@@ -48,11 +49,21 @@ impl ProxyPorts {
         )
     }
 
-    /// Returns or allocates the proxy port for a service port; `None` if all are taken.
+    /// Frees the ports of the services that `is_imported` rejects.
+    pub(super) fn retain(&mut self, is_imported: impl Fn(&str) -> bool) {
+        self.0.retain(|(service, _), _| is_imported(service));
+    }
+
+    /// Returns or allocates the proxy port for a service port. `None` if its namespace has as many
+    /// as are free.
     fn allocate(&mut self, service: &str, port: u16) -> Option<u16> {
         let key = (service.to_owned(), port);
         if let Some(allocated) = self.0.get(&key) {
             return Some(*allocated);
+        }
+        let own = self.0.keys().filter(|(other, _)| namespace_of(other) == namespace_of(service));
+        if own.count() + self.0.len() >= PORTS.len() {
+            return None;
         }
         let taken: std::collections::BTreeSet<u16> = self.0.values().copied().collect();
         let free = PORTS.into_iter().find(|port| !taken.contains(port))?;

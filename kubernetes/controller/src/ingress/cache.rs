@@ -10,6 +10,7 @@ use crate::labels::INGRESS;
 use crate::list_tracker::{ListTracker, WatchResult};
 use crate::object_key::ObjectKey;
 use crate::pods::DeclaredSnapshot;
+use crate::quota::QuotaRules;
 use crate::resources::grants::ReferenceGrants;
 use causeway_model::network_policy::LabelSet;
 use futures_util::stream::{BoxStream, SelectAll, StreamExt, select_all};
@@ -31,6 +32,7 @@ type CacheUpdate = Box<dyn FnOnce(&mut IngressObjects) + Send>;
 /// Everything that the watches have delivered.
 #[derive(Default)]
 pub(super) struct IngressObjects {
+    pub(super) quotas: QuotaRules,
     pub(super) classes: ByKey<DynamicObject>,
     pub(super) gateways: ByKey<GatewayObject>,
     /// In the order of [`ROUTE_KINDS`].

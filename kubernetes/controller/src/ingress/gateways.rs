@@ -14,7 +14,7 @@ use crate::kinds::GATEWAY_API;
 use crate::object_key::ObjectKey;
 use crate::resources::conditions::merged;
 use crate::resources::object_status::{ConditionStatus, StatusCondition};
-use causeway_model::ingress::{IngressEntry, MAX_TOTAL_BYTES};
+use causeway_model::ingress::{IngressEntries, IngressEntry};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -129,12 +129,12 @@ impl<'a> PlannedGateway<'a> {
         })
     }
 
-    /// Adds the listeners and backends to the routes in `ingress`, and counts those.
+    /// Counts the routes in `ingress`, and returns the entries of its listeners and backends.
     pub(super) fn complete(
         &mut self,
-        ingress: &mut IngressAssignment,
+        ingress: &IngressAssignment,
         backends: &BackendIndex<'_>,
-    ) {
+    ) -> IngressEntries {
         for listener in &mut self.listeners {
             listener.attached_routes = ingress.attached.get(&listener.key).copied().unwrap_or(0);
         }
@@ -145,7 +145,7 @@ impl<'a> PlannedGateway<'a> {
         let backends =
             backends.map(|backend| (backend.key().into(), IngressEntry::Backend(backend)));
         let text = |(key, entry)| Some((key, serde_json::to_string(&entry).ok()?.into()));
-        ingress.set_others(listeners.chain(backends).filter_map(text).collect());
+        listeners.chain(backends).filter_map(text).collect()
     }
 
     /// The port of an accepted listener that `service` lacks.
@@ -192,24 +192,16 @@ impl<'a> PlannedGateway<'a> {
         })
     }
 
-    /// `excess` is the size of all ingresses' entries, if that is over the limit.
+    /// `excess` says which quota it exceeds.
     pub(super) fn status(
         &self,
         objects: &IngressObjects,
-        excess: Option<usize>,
+        excess: Option<String>,
         now: &str,
     ) -> KubeGatewayStatus {
         let before = &self.object.status;
         let generation = self.object.metadata.generation;
-        let too_large = |size: usize| {
-            let size = size.div_ceil(1 << 20);
-            let limit = MAX_TOTAL_BYTES >> 20;
-            let message = format!(
-                "all Gateways together have {size} MiB of configuration, and the limit is {limit} \
-                 MiB: no change takes effect until routes or listeners are deleted"
-            );
-            (ConditionReason::NoResources, message)
-        };
+        let too_large = |message| (ConditionReason::NoResources, message);
         let pending = excess.map(too_large).or_else(|| self.pending(objects));
         let rejection = self.rejection();
         let mut accepted = condition("Accepted", rejection.as_ref());

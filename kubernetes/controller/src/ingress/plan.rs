@@ -10,13 +10,15 @@ use super::route_index::RouteIndex;
 use super::workload::{IngressWorkload, workload_key};
 use crate::kinds::SourceKind;
 use crate::object_key::ObjectKey;
+use crate::quota::{Demand, QuotaRules, SharedLimit};
+use crate::rejections::RejectedObject;
 use crate::resources::conditions::merged;
-use causeway_model::ingress::MAX_TOTAL_BYTES;
+use causeway_model::ingress::{IngressEntries, MAX_TOTAL_BYTES, total_size};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::core::DynamicObject;
 use serde::Serialize;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The features of the Gateway API whose conformance tests pass, in order.
 const FEATURES: &str = include_str!("features.txt");
@@ -39,8 +41,8 @@ pub(crate) struct PendingWrites {
 
 #[derive(Default)]
 pub(super) struct IngressPlan {
-    /// Whether the entries exceed what gateways accept. The status of each Gateway says so.
-    pub(super) is_too_large: bool,
+    /// The routes that are invalid, and the routes and Gateways that exceed their quota.
+    pub(super) rejected: BTreeSet<RejectedObject>,
     pub(super) writes: PendingWrites,
 }
 
@@ -62,13 +64,18 @@ impl IngressPlan {
             let route = objects.route(&id);
             route.iter().for_each(|route| plan.patch(&ROUTE_KINDS[id.0], &route.metadata, &status));
         }
-        for gateway in gateways.values_mut() {
-            gateway.complete(index.ingresses.entry(gateway.ingress.clone()).or_default(), backends);
-        }
-        let size = index.ingresses.values().map(|ingress| ingress.bytes).sum::<usize>();
-        plan.is_too_large = size > MAX_TOTAL_BYTES;
+        plan.rejected.extend(index.rejected());
+        let mut excess = complete(&mut gateways, index, backends, &objects.quotas);
         for (key, gateway) in gateways {
-            let status = gateway.status(objects, plan.is_too_large.then_some(size), now);
+            let excess = excess.remove(key);
+            if let Some(message) = excess.clone() {
+                plan.rejected.insert(RejectedObject {
+                    kind: GATEWAY.kind,
+                    key: key.clone(),
+                    message,
+                });
+            }
+            let status = gateway.status(objects, excess, now);
             if status != gateway.object.status {
                 plan.patch(&GATEWAY, &gateway.object.metadata, &status);
             }
@@ -118,6 +125,33 @@ impl IngressPlan {
         let version = object.resource_version.clone().unwrap_or_default();
         self.writes.statuses.push(StatusPatch { kind, key, version, status: json!(status) });
     }
+}
+
+/// Adds the listeners and backends of each Gateway to `index`, in the room that routes leave.
+/// Returns the Gateways for which there is none, with a message.
+fn complete<'a>(
+    gateways: &mut PlannedGateways<'a>,
+    index: &mut RouteIndex,
+    backends: &BackendIndex<'_>,
+    quotas: &QuotaRules,
+) -> BTreeMap<&'a ObjectKey, String> {
+    let mut entries = Vec::new();
+    let mut demands = Vec::new();
+    for (&key, gateway) in gateways {
+        let ingress = index.ingresses.entry(gateway.ingress.clone()).or_default();
+        let others = gateway.complete(ingress, backends);
+        demands.push(Demand { key, namespace: &key.namespace, cost: total_size(&others) });
+        entries.push((key, &gateway.ingress, others));
+    }
+    demands.sort_by_key(|demand| demand.cost);
+    let total = MAX_TOTAL_BYTES.saturating_sub(index.route_bytes);
+    let limit = SharedLimit { total, unit: "bytes for the listeners and backends of Gateways" };
+    let excess: BTreeMap<_, _> = quotas.excess(limit, demands).into_iter().collect();
+    for (key, ingress, others) in entries {
+        let others = if excess.contains_key(key) { IngressEntries::new() } else { others };
+        index.ingresses.entry(ingress.clone()).or_default().set_others(others);
+    }
+    excess
 }
 
 fn is_ours(class: &DynamicObject) -> bool {

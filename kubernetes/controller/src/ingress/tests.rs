@@ -188,17 +188,34 @@ fn a_gateway_is_not_programmed_while_a_change_cannot_take_effect() {
     world.set_listener("a", &json!({ "name": "http", "port": 81, "protocol": "HTTP" }));
     assert!(world.gateway_status().contains("has no port 81"));
 
-    let parent = json!({ "group": GATEWAY_API, "kind": "Gateway", "name": "a" });
-    let header = |name| json!({ "name": name, "value": "x".repeat(4000) });
-    let matches = json!([{ "headers": (["a", "b", "c"].map(header)) }]);
-    let spec = json!({ "parentRefs": [parent], "rules": [{ "matches": matches }] });
-    (0..700)
-        .for_each(|index| world.add("HTTPRoute", &format!("r{index}"), json!({ "spec": spec })));
-    assert!(world.gateway_status().contains("the limit is 8 MiB"));
-
     let mut world = GatewayWorld::new();
     world.0.undefined.insert("TLSRoute".to_owned());
     let tls = json!({ "mode": "Passthrough" });
     world.set_listener("a", &json!({ "name": "tls", "port": 80, "protocol": "TLS", "tls": tls }));
     assert!(world.gateway_status().contains("has no TLSRoute v1"));
+}
+
+#[test]
+fn a_namespace_that_fills_a_shared_gateway_does_not_block_the_routes_of_another() {
+    let mut world = GatewayWorld::new();
+    let all = json!({ "namespaces": { "from": "All" } });
+    let listener = json!({ "name": "http", "port": 80, "protocol": "HTTP", "allowedRoutes": all });
+    world.set_listener("a", &listener);
+    let parent =
+        json!({ "group": GATEWAY_API, "kind": "Gateway", "name": "a", "namespace": "shop" });
+    let header = |name| json!({ "name": name, "value": "x".repeat(4000) });
+    let matches = json!([{ "headers": (["a", "b", "c"].map(header)) }]);
+    let spec = json!({ "parentRefs": [parent], "rules": [{ "matches": matches }] });
+    (0..700)
+        .for_each(|index| world.add("HTTPRoute", &format!("r{index}"), json!({ "spec": spec })));
+    IngressPlan::new(&mut world.0, &mut world.1, "now");
+    world.set("HTTPRoute", "zoo", "{}", &spec);
+
+    let plan = IngressPlan::new(&mut world.0, &mut world.1, "now");
+    let ingress = &world.1.ingresses["a-causeway.shop"];
+    assert!(ingress.entries.contains_key("HTTPRoute zoo/a"));
+    assert!(ingress.bytes <= causeway_model::ingress::MAX_TOTAL_BYTES);
+    assert_eq!(plan.rejected.len() + ingress.entries.len(), 702, "the routes and the listener");
+    assert!(plan.rejected.iter().all(|one| &*one.key.namespace == "shop"));
+    assert!(plan.rejected.first().unwrap().message.contains("exceeds its share"));
 }

@@ -72,6 +72,28 @@ fn structural(schema: &Value) -> Value {
     new.into()
 }
 
+/// Becomes the start of a comment, which the chart removes for the defaults of 0.3.
+const STRICT: &str = "STRICT-";
+
+/// Keeps the API server from silently removing null and unknown fields, which would often widen
+/// the object. The controller rejects them instead.
+fn keep_mistakes(schema: &mut Value) {
+    if let Some(items) = schema.get_mut("items") {
+        keep_mistakes(items);
+    }
+    if let Some(values) = schema.get_mut("additionalProperties") {
+        values[format!("{STRICT}nullable")] = true.into();
+    }
+    let Some(properties) = schema.get_mut("properties").and_then(Value::as_object_mut) else {
+        return;
+    };
+    for property in properties.values_mut() {
+        keep_mistakes(property);
+        property[format!("{STRICT}nullable")] = true.into();
+    }
+    schema[format!("{STRICT}x-kubernetes-preserve-unknown-fields")] = true.into();
+}
+
 /// The single type of a schema; `port` for int-or-string.
 fn type_of(fields: &Map<String, Value>) -> Option<&str> {
     let of_value = |value: &Value| match value {
@@ -103,7 +125,8 @@ fn definition(info: &KindInfo) -> Value {
     match info.name.as_str() {
         "AccessPolicy" => {
             let about = "The service that the policy applies to, in this object's namespace; * for \
-                all services there.";
+                all services there. In Causeway's namespace it may be any SERVICE.NAMESPACE, \
+                *.NAMESPACE or *.*.";
             spec["properties"]["service"]["description"] = about.into();
         }
         "Link" | "Federation" => {
@@ -133,6 +156,9 @@ fn definition(info: &KindInfo) -> Value {
             );
         }
         _ => {}
+    }
+    if !matches!(info.name.as_str(), "Link" | "Federation") {
+        keep_mistakes(&mut spec);
     }
     let text = json!({ "type": "string" });
     let condition = json!({
@@ -191,6 +217,7 @@ fn definitions_match_the_document_schemas() {
     let made: Vec<Value> = infos.map(|info| definition(&info)).collect();
     let made: String =
         made.iter().map(|one| format!("---\n{}", serde_saphyr::to_string(one).unwrap())).collect();
+    let made = made.replace(STRICT, "#0.3 ");
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/helm/causeway/definitions.yaml");
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(path, &made).unwrap();

@@ -1,5 +1,6 @@
 //! The Kubernetes Services as they are declared in the registry.
 
+use super::objects::distinct_ports;
 use super::{EndpointReadiness, ObjectKey, PodServices};
 use crate::clusterset::{ExportMetadata, ExportedServices};
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,6 +17,8 @@ pub(crate) struct DeclaredService {
     pub(crate) unavailable_reason: Option<UnavailableReason>,
     /// Whether it has joined the mesh with its own sidecars.
     pub(crate) is_meshed: bool,
+    /// Whether an endpoint without a sidecar accepts calls, to which no access policy applies.
+    pub(crate) has_plain_endpoints: bool,
     /// Whether it has the type ExternalName, which cannot be exported.
     pub(crate) is_external: bool,
     /// Whether its local name may lead to other clusters.
@@ -100,11 +103,21 @@ impl PodServices {
         });
         Some(DeclaredService {
             port_names: named.collect(),
-            ports: ports.collect(),
+            ports: distinct_ports(ports, String::as_str),
             unavailable_reason: self.unavailable_reason(key),
             is_meshed: self.meshed.contains(key),
+            has_plain_endpoints: self.has_plain_endpoints(key),
             is_external: service.is_external,
             failover: service.failover,
+        })
+    }
+
+    fn has_plain_endpoints(&self, key: &ObjectKey) -> bool {
+        self.slices_of(key).any(|slice| {
+            let has_sidecar = |pod| self.sidecars.contains(pod) || self.deleted.contains(pod);
+            let pods = slice.pods.iter().filter(|(pod, _)| !has_sidecar(pod));
+            let mut plain = pods.map(|(_, readiness)| readiness).chain(&slice.others);
+            plain.any(|readiness| *readiness <= EndpointReadiness::Serving)
         })
     }
 

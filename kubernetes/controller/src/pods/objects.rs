@@ -10,7 +10,7 @@ use causeway_model::{Label, PortSet, ServiceName};
 use k8s_openapi::api::core::v1::{Service, ServicePort};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointPort, EndpointSlice};
 use kube::ResourceExt;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 const FAILOVER_ANNOTATION: &str = "causeway.mesh/failover";
@@ -79,6 +79,16 @@ impl KubeService {
         let number = if self.is_headless { target } else { port.number };
         format!("{number}{}", port.protocol)
     }
+}
+
+/// Keeps the first of the `ports` with each number and transport, up to the limit of a service.
+/// Several ports of a headless Service can have one target. `text` returns the mesh notation.
+pub(super) fn distinct_ports<T>(ports: impl Iterator<Item = T>, text: fn(&T) -> &str) -> Vec<T> {
+    let mut seen = BTreeSet::new();
+    let is_new = |port: &T| {
+        text(port).parse::<causeway_model::ServicePort>().is_ok_and(|port| seen.insert(port.key()))
+    };
+    ports.filter(is_new).take(PortSet::MAX).collect()
 }
 
 fn has_failover(service: &Service) -> bool {

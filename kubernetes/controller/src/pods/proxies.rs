@@ -1,6 +1,7 @@
 //! Assigns exported Services without sidecars to proxies, which forward to their ClusterIPs.
 
 use super::{EndpointReadiness, ObjectKey, PodServices, PodUid};
+use crate::quota::interleave;
 use causeway_api::{PortAssignment, ServiceAssignment};
 use causeway_wire::control::MAX_SERVED;
 use sha2::{Digest, Sha256};
@@ -20,7 +21,7 @@ impl PodServices {
         let served = |key: &&ObjectKey| self.served_by_proxy(key).is_some();
         let services: Vec<ObjectKey> =
             self.exported.keys().filter(is_served).filter(served).cloned().collect();
-        distribute(&services, self.proxies.iter().cloned())
+        distribute(&interleave(services, |key| &key.namespace), self.proxies.iter().cloned())
     }
 
     /// A proxy's assignment for the Service `key`; `None` if a proxy cannot serve it.

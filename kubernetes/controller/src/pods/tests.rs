@@ -391,3 +391,17 @@ fn the_service_of_an_import_is_not_closed() {
     pods.set_service(&derived);
     assert!(pods.take_rerouted().remove(0).1.unwrap().has_endpoints);
 }
+
+#[test]
+fn two_ports_of_a_headless_service_with_one_target_are_one_port() {
+    let mut pods = PodServices::default();
+    let ports = json!([{ "name": "http", "port": 80 }, { "name": "metrics", "port": 9090 }]);
+    let mut peers = service("peers", 1, &ports);
+    peers.spec.as_mut().unwrap().cluster_ip = Some("None".to_owned());
+    pods.set_service(&peers);
+    sidecar(&mut pods, "a");
+    pods.set_slice(&slice("peers-1", "peers", WEB, &[("a", ready(true))]));
+    pods.set_slice(&slice("peers-2", "peers", ("metrics", 8080), &[("a", ready(true))]));
+    assert_eq!(lines(pods.take_changes()), ["a peers.shop 8080/http=8080 healthy"]);
+    assert_eq!(pods.declared().unwrap()[&ObjectKey::new("shop", "peers")].ports, ["8080/http"]);
+}

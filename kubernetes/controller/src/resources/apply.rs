@@ -73,7 +73,9 @@ fn record_outcomes(
         outcomes[*index] = match document {
             _ if !mistakes.is_empty() => rejected(&mistakes).into(),
             Some(document) if document.state == ApplyProgress::Failed => {
-                ObjectRejection::new(problem.reason.as_str(), problem.message.clone()).into()
+                let failure =
+                    ObjectRejection::new(problem.reason.as_str(), problem.message.clone());
+                ObjectRejection { is_transient: true, ..failure }.into()
             }
             Some(document) if document.state == ApplyProgress::Done => accepted(document.clone()),
             _ => {

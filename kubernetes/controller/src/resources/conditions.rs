@@ -17,6 +17,8 @@ pub(crate) struct ObjectOutcome {
     pub(crate) warnings: Vec<ApiWarning>,
     /// What it is still waiting for.
     pub(crate) pending: Option<String>,
+    /// Which calls escape an access policy.
+    pub(crate) unenforced: Option<String>,
     /// Conflicts with other clusters' exports of the same service.
     pub(crate) conflicts: Vec<&'static str>,
     /// The references that were left out of a route.
@@ -110,14 +112,13 @@ fn conditions(form: SourceForm, outcome: &ObjectOutcome) -> Vec<StatusCondition>
     };
     match form {
         SourceForm::Document => {
-            let programmed = match (rejection, &outcome.pending) {
-                (Some(_), _) => StatusCondition::unmet(
-                    "Programmed",
-                    "Invalid",
-                    "the last accepted version stays in effect",
-                ),
-                (None, Some(pending)) => StatusCondition::unmet("Programmed", "Pending", pending),
-                (None, None) => StatusCondition::met("Programmed", "Programmed"),
+            let programmed = match (rejection, &outcome.pending, &outcome.unenforced) {
+                (Some(_), ..) => {
+                    StatusCondition::unmet("Programmed", "Invalid", "see the condition Accepted")
+                }
+                (_, Some(pending), _) => StatusCondition::unmet("Programmed", "Pending", pending),
+                (.., Some(why)) => StatusCondition::unmet("Programmed", "NotEnforced", why),
+                (None, None, None) => StatusCondition::met("Programmed", "Programmed"),
             };
             vec![accepted("Accepted"), programmed, resolved()]
         }

@@ -3,6 +3,7 @@
 
 use super::translate::DocumentId;
 use crate::install_scope::InstallScope;
+use crate::quota::SharedLimit;
 use kube::Client;
 use std::collections::BTreeMap;
 use tokio::sync::watch;
@@ -11,6 +12,10 @@ use tokio::time::Instant;
 /// The ConfigMap and its key. Each line has the source kind of a document, then its kind and name.
 const RECORD: &str = "documents";
 const KEY: &str = "documents";
+
+/// A ConfigMap holds 1 MiB.
+pub(super) const SIZE_LIMIT: SharedLimit<'_> =
+    SharedLimit { total: 1_040_000, unit: "bytes for the names of objects" };
 
 /// The plural of the source kind of each document.
 pub(super) type DocumentOrigins = BTreeMap<DocumentId, String>;
@@ -63,7 +68,8 @@ impl OwnershipRecord {
         Ok(())
     }
 
-    async fn read(&mut self) -> kube::Result<DocumentOrigins> {
+    /// All recorded documents, also deleted ones that a backup may have.
+    pub(super) async fn read(&mut self) -> kube::Result<DocumentOrigins> {
         if let Some(cached) = &self.cached {
             return Ok(cached.clone());
         }
@@ -94,7 +100,11 @@ fn parse(text: &str) -> DocumentOrigins {
 }
 
 fn serialize(origins: &DocumentOrigins) -> String {
-    origins.iter().map(|(id, origin)| format!("{origin} {} {}\n", id.kind, id.name)).collect()
+    origins.iter().map(|(id, origin)| line(id, origin)).collect()
+}
+
+pub(super) fn line(id: &DocumentId, origin: &str) -> String {
+    format!("{origin} {} {}\n", id.kind, id.name)
 }
 
 #[cfg(test)]

@@ -4,14 +4,17 @@ use crate::admin::GatewayAdminApi;
 use crate::install_scope::{InstallScope, POD_ATTESTOR, PROXY_ATTESTOR};
 use crate::reconcile::{LeaderContext, ReconcileError};
 use causeway_api::{API_VERSION, ApplyResponse, ResourceDocument};
+use causeway_model::Attestor;
 use http::Method;
 use serde_json::{Value, json};
-use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// Maximum number of services in one `allow` rule of the attestor.
 const SERVICES_PER_RULE: usize = 64;
+/// The JSON around the attestor's rules, and around each name with its share of a rule, in bytes.
+const ATTESTOR_OVERHEAD: usize = 512;
+const NAME_OVERHEAD: usize = 6;
 /// Interval between refreshes of the service-account signing keys.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -21,7 +24,7 @@ pub(crate) struct ProxyAdmission {
     /// The last applied attestor.
     applied: Option<Value>,
     /// The services in it, and the time of the last check.
-    admitted: Option<(BTreeSet<String>, Instant)>,
+    admitted: Option<(Vec<String>, Instant)>,
 }
 
 impl ProxyAdmission {
@@ -34,11 +37,8 @@ impl ProxyAdmission {
         }
     }
 
-    /// Allows the proxies to serve exactly these `services`.
-    pub(crate) async fn admit(
-        &mut self,
-        services: &BTreeSet<String>,
-    ) -> Result<(), ReconcileError> {
+    /// Allows the proxies to serve exactly these `services`, or as many of the first as fit.
+    pub(crate) async fn admit(&mut self, services: &[String]) -> Result<(), ReconcileError> {
         if self
             .admitted
             .as_ref()
@@ -48,7 +48,14 @@ impl ProxyAdmission {
         }
         let own: ResourceDocument =
             self.admin.get(&format!("/v1/resources/attestor/{POD_ATTESTOR}")).await?;
-        let names: Vec<&String> = services.iter().collect();
+        let keys = own.spec.get("kubernetes").map_or(0, |keys| keys.to_string().len());
+        let mut size = keys + ATTESTOR_OVERHEAD;
+        let fits = |name: &&String| {
+            size += name.len() + NAME_OVERHEAD;
+            size <= Attestor::MAX_SIZE
+        };
+        let mut names: Vec<&String> = services.iter().take_while(fits).collect();
+        names.sort();
         let may_serve = |services: &[&String]| {
             let account = self.install.object_name("proxy");
             json!({
@@ -71,7 +78,7 @@ impl ProxyAdmission {
                 .await?;
             self.applied = Some(document);
         }
-        self.admitted = Some((services.clone(), Instant::now()));
+        self.admitted = Some((services.to_vec(), Instant::now()));
         Ok(())
     }
 }

@@ -3,7 +3,6 @@
 use super::references::RouteResolver;
 use super::{ResourceReconciler, SOURCES};
 use causeway_model::Defaults;
-use tokio::time::Instant;
 
 impl ResourceReconciler {
     /// Resolves the references of all routes and schedules those whose result changed.
@@ -21,13 +20,9 @@ impl ResourceReconciler {
                 services,
                 grants,
                 find_port: None,
-                marks_imports: self.defaults >= Defaults::V0_3,
+                marks_imports: self.quotas.defaults >= Defaults::V0_3,
             };
-            let route = resolver.resolve(&stored.object.data["spec"]).ok();
-            if stored.route != route {
-                stored.route = route;
-                stored.due = Instant::now();
-            }
+            stored.set_route(resolver.resolve(&stored.object.data["spec"]).ok());
         }
     }
 }

@@ -1,18 +1,23 @@
 //! Syncs Kubernetes Services and their ports to the registry.
 
 use super::translate::{DocumentId, ObjectRejection};
-use super::{KubeObjectId, ResourceReconciler, SERVICE, SOURCES, TrackedObject};
+use super::{KubeObjectId, ResourceReconciler, SOURCES, TrackedObject};
 use crate::clusterset::ExportConflicts;
-use crate::kinds::SourceForm;
+use crate::kinds::{SERVICE, SourceForm};
 use crate::object_key::ObjectKey;
 use crate::pods::{DeclaredServices, DeclaredSnapshot};
 use kube::core::DynamicObject;
-use serde_json::json;
+use serde_json::{Map, Value, json};
+use std::collections::BTreeSet;
 use tokio::time::Instant;
 
 /// What routes with a `sectionName` depend on.
 fn port_names(services: &DeclaredServices) -> impl Iterator<Item = impl PartialEq> {
     services.iter().map(|(key, service)| (key, &service.port_names))
+}
+
+fn with_plain_endpoints(services: &DeclaredServices) -> BTreeSet<&ObjectKey> {
+    services.iter().filter(|(_, service)| service.has_plain_endpoints).map(|(key, _)| key).collect()
 }
 
 impl ResourceReconciler {
@@ -44,7 +49,36 @@ impl ResourceReconciler {
         }
         let known = self.services.as_deref().map(port_names);
         self.is_changed |= known.is_none_or(|known| known.ne(port_names(&services)));
-        self.services = Some(services);
+        let before = self.services.replace(services.clone()).unwrap_or_default();
+        let before = with_plain_endpoints(&before);
+        let now = with_plain_endpoints(&services);
+        let changed: BTreeSet<_> =
+            before.symmetric_difference(&now).map(|key| &key.namespace).collect();
+        for ((source, key), stored) in &mut self.objects {
+            if SOURCES[*source].kind == "AccessPolicy" && changed.contains(&key.namespace) {
+                stored.due = Instant::now();
+                self.is_changed = true;
+            }
+        }
+    }
+
+    /// Which calls escape the access policy with this `spec`.
+    pub(super) fn unenforced_reason(&self, spec: &Map<String, Value>) -> Option<String> {
+        if spec.get("mode").is_some_and(|mode| mode == "dry-run") {
+            return None;
+        }
+        let target = ObjectKey::from_service_name(spec.get("service")?.as_str()?)?;
+        let mut services = ObjectKey::in_namespace(self.services.as_ref()?, &target.namespace);
+        let found = services.find(|(key, service)| {
+            service.has_plain_endpoints && (&*target.name == "*" || key.name == target.name)
+        });
+        let (key, service) = found?;
+        let effect = match service.is_meshed {
+            true => "calls that reach them are not checked",
+            false => "it is not in the mesh, and direct calls to it are not checked",
+        };
+        let name = &key.name;
+        Some(format!("Service {name} has endpoints without a sidecar, so {effect}: add sidecars"))
     }
 
     /// Whether a document belongs to an existing Service, in the mesh or not.

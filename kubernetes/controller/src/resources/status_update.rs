@@ -23,6 +23,8 @@ impl ResourceReconciler {
         if source.form == SourceForm::Service {
             // This controller does not own a Service's status.
             if let Some(rejection) = &outcome.rejection {
+                let about = object.object_ref(&source.resource());
+                self.events.warn(about, "Rejected", &rejection.message);
                 let service = id.1.service_name();
                 tracing::warn!(
                     service,

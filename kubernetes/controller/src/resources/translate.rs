@@ -8,6 +8,7 @@ use super::route_spec::{callers, items, label};
 use crate::install_scope::{POD_ATTESTOR, PROXY_ATTESTOR};
 use crate::kinds::{SourceForm, SourceKind};
 use causeway_api::API_VERSION;
+use causeway_documents::is_unset;
 use causeway_runtime::suggest::is_typo;
 use kube::ResourceExt;
 use kube::core::DynamicObject;
@@ -15,6 +16,8 @@ use serde_json::{Map, Value, json};
 
 /// The annotation that limits a `ServiceExport` to the clusters with certain labels.
 const CLUSTER_SELECTOR: &str = "causeway.mesh/cluster-selector";
+
+const MAX_MESSAGE_BYTES: usize = 4096;
 
 /// A document of the registry, by kind and name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,11 +33,15 @@ pub(crate) struct ObjectRejection {
     pub(crate) reason: String,
     /// What is wrong, and what to write instead.
     pub(crate) message: String,
+    /// Whether the registry has failed to store an object that it had found valid.
+    pub(crate) is_transient: bool,
 }
 
 impl ObjectRejection {
-    pub(crate) fn new(reason: &str, message: String) -> Self {
-        Self { reason: reason.to_owned(), message }
+    pub(crate) fn new(reason: &str, mut message: String) -> Self {
+        // it may quote a value of any size, which would not fit into a status
+        message.truncate(message.floor_char_boundary(MAX_MESSAGE_BYTES));
+        Self { reason: reason.to_owned(), message, is_transient: false }
     }
 }
 
@@ -74,6 +81,14 @@ pub(crate) fn spec(
         );
         return Err(ObjectRejection::new("other-namespace", message));
     }
+    let is_platform = namespace == own_namespace;
+    if object.data["spec"]["tier"] == "platform" && !is_platform {
+        let message = format!(
+            "an object in namespace {namespace} cannot be in the platform tier: create it in \
+             {own_namespace}"
+        );
+        return Err(ObjectRejection::new("other-namespace", message));
+    }
     let given = object.data.get("spec").and_then(Value::as_object).cloned().unwrap_or_default();
     match source.form {
         SourceForm::ServiceExport => export_spec(object).map(Some),
@@ -88,7 +103,8 @@ pub(crate) fn spec(
                     format!("an Export has no annotation {key}: use spec.clusterSelector");
                 return Err(ObjectRejection::new("invalid", message));
             }
-            causeway_spec(source.kind, &object.name_any(), &namespace, given).map(Some)
+            let targets = if is_platform { AllowedNamespaces::Any } else { AllowedNamespaces::Own };
+            causeway_spec(source.kind, &object.name_any(), &namespace, targets, given).map(Some)
         }
     }
 }
@@ -121,21 +137,38 @@ fn export_spec(object: &DynamicObject) -> Result<Map<String, Value>, ObjectRejec
 
 /// Builds the complete document.
 pub(crate) fn document(id: &DocumentId, spec: &Map<String, Value>) -> Value {
+    let mut spec = Value::Object(spec.clone());
+    // translation adds them, and the Gateway API allows them
+    if id.kind == "Route" {
+        remove_unset_fields(&mut spec);
+    }
     json!({
         "apiVersion": API_VERSION, "kind": id.kind, "metadata": { "name": id.name }, "spec": spec
     })
+}
+
+fn remove_unset_fields(value: &mut Value) {
+    match value {
+        Value::Object(fields) => {
+            fields.retain(|name, value| !is_unset(name, value));
+            fields.values_mut().for_each(remove_unset_fields);
+        }
+        Value::Array(items) => items.iter_mut().for_each(remove_unset_fields),
+        _ => {}
+    }
 }
 
 fn causeway_spec(
     kind: &str,
     name: &str,
     namespace: &str,
+    targets: AllowedNamespaces,
     mut spec: Map<String, Value>,
 ) -> Result<Map<String, Value>, ObjectRejection> {
     match kind {
         "AccessPolicy" => {
             if let Some(service) = spec.get_mut("service").filter(|service| **service != "*.*") {
-                qualify_name(service, namespace, AllowedNamespaces::Own)?;
+                qualify_name(service, namespace, targets)?;
             }
             if let Some(server) =
                 spec.get_mut("externalAuth").and_then(|auth| auth.pointer_mut("/server/backendRef"))
@@ -209,7 +242,10 @@ fn restrict_to_own_callers(parent: &mut Value, namespace: &str) -> Result<(), Ob
         return Ok(());
     }
     let Some(fields) = parent.as_object_mut() else { return Ok(()) };
-    let from = fields.entry("from").or_insert_with(|| callers(namespace));
+    let from = fields.entry("from").or_insert(Value::Null);
+    if is_unset("from", from) {
+        *from = callers(namespace);
+    }
     let foreign =
         from.as_array().into_iter().flatten().filter_map(|from| from.get("namespace")?.as_str());
     if let Some(other) = foreign.into_iter().find(|other| *other != namespace) {
@@ -321,6 +357,19 @@ pub(crate) mod tests {
     }
 
     #[test]
+    fn only_the_namespace_of_the_mesh_has_the_platform_tier_and_policies_for_others() {
+        let deny = json!([{ "action": "deny" }]);
+        for spec in [
+            json!({ "service": "*.bank" }),
+            json!({ "service": "*.shop", "tier": "platform", "rules": deny }),
+        ] {
+            assert_eq!(translated("AccessPolicy", Some("mesh"), "a", &spec).unwrap()["spec"], spec);
+            let refused = translated("AccessPolicy", Some("shop"), "a", &spec).unwrap_err();
+            assert_eq!(refused.reason, "other-namespace");
+        }
+    }
+
+    #[test]
     fn a_route_for_another_namespace_applies_only_to_its_own_clients() {
         let mirror = json!({
             "type": "RequestMirror", "requestMirror": { "backendRef": { "name": "copy" } }
@@ -350,6 +399,10 @@ pub(crate) mod tests {
             route["spec"]["parentRefs"],
             json!([{ "name": "orders.old", "from": [{ "namespace": "shop" }] }])
         );
+        for nobody in [json!([]), Value::Null] {
+            foreign["parentRefs"][0]["from"] = nobody;
+            assert_eq!(translated("Route", Some("shop"), "x", &foreign).unwrap(), route);
+        }
         foreign["parentRefs"][0]["from"] = json!([{ "namespace": "web" }]);
         assert_eq!(
             translated("Route", Some("shop"), "x", &foreign).unwrap_err().reason,

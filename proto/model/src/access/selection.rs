@@ -3,7 +3,7 @@
 use super::{
     AccessAction, AccessPolicy, AccessPolicyFields, AccessRule, ApproxSize, CallerMatch, OVERHEAD,
 };
-use crate::{ClusterName, ClusterSelector, ParseError};
+use crate::{ClusterName, ClusterSelector, ParseError, PolicyTier};
 use serde::{Deserialize, Serialize};
 
 /// Enough for one bit per linked cluster.
@@ -51,12 +51,18 @@ impl AccessPolicy {
         })
     }
 
-    /// A policy with the same target and mode that denies every call.
+    /// A policy with the same `service` and mode that denies every call, for earlier releases.
     #[must_use]
     pub fn denying_all(&self) -> Self {
         let deny = AccessRule { action: AccessAction::Deny, from: None, to: None, when: None };
         let rules = vec![deny].try_into().unwrap_or_default();
-        Self(AccessPolicyFields { rules, external_auth: None, ..self.0.clone() })
+        Self(AccessPolicyFields {
+            rules,
+            external_auth: None,
+            tier: PolicyTier::Namespace,
+            namespaces: None,
+            ..self.0.clone()
+        })
     }
 
     /// The same policy with the names of the `selected` clusters in place of each selector.

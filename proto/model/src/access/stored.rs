@@ -8,7 +8,7 @@ use super::{
     AccessList, AccessMode, AccessPolicy, AccessPolicyFields, AccessRuleList, AccessTarget,
     TokenIssuerList,
 };
-use crate::Since;
+use crate::{NamespaceSelection, PolicyTier, Since};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -20,6 +20,10 @@ struct StoredPolicy {
     /// As JSON, because its types need a self-describing format.
     #[serde(with = "Since::<4>")]
     external_auth: Option<String>,
+    #[serde(with = "Since::<5>")]
+    tier: PolicyTier,
+    #[serde(with = "Since::<5>")]
+    namespaces: Option<NamespaceSelection>,
 }
 
 /// The mode and the trusted issuers. The first two variants match [`AccessMode`].
@@ -35,7 +39,8 @@ impl TryFrom<AccessPolicyFields> for StoredPolicy {
     type Error = serde_json::Error;
 
     fn try_from(fields: AccessPolicyFields) -> serde_json::Result<Self> {
-        let AccessPolicyFields { service, mode, jwt, rules, external_auth } = fields;
+        let AccessPolicyFields { service, mode, jwt, rules, external_auth, tier, namespaces } =
+            fields;
         let external_auth = external_auth.as_ref().map(serde_json::to_string).transpose()?;
         let mode = match (mode, jwt.is_empty()) {
             (AccessMode::Enforce, true) => StoredAccessMode::Enforce,
@@ -43,7 +48,7 @@ impl TryFrom<AccessPolicyFields> for StoredPolicy {
             (AccessMode::Enforce, false) => StoredAccessMode::EnforceWithIssuers(jwt),
             (AccessMode::DryRun, false) => StoredAccessMode::DryRunWithIssuers(jwt),
         };
-        Ok(Self { service, mode, rules, external_auth })
+        Ok(Self { service, mode, rules, external_auth, tier, namespaces })
     }
 }
 
@@ -51,7 +56,7 @@ impl TryFrom<StoredPolicy> for AccessPolicyFields {
     type Error = serde_json::Error;
 
     fn try_from(stored: StoredPolicy) -> serde_json::Result<Self> {
-        let StoredPolicy { service, mode, rules, external_auth } = stored;
+        let StoredPolicy { service, mode, rules, external_auth, tier, namespaces } = stored;
         let external_auth = external_auth.as_deref().map(serde_json::from_str).transpose()?;
         let (mode, jwt) = match mode {
             StoredAccessMode::Enforce => (AccessMode::Enforce, AccessList::default()),
@@ -59,7 +64,7 @@ impl TryFrom<StoredPolicy> for AccessPolicyFields {
             StoredAccessMode::EnforceWithIssuers(jwt) => (AccessMode::Enforce, jwt),
             StoredAccessMode::DryRunWithIssuers(jwt) => (AccessMode::DryRun, jwt),
         };
-        Ok(Self { service, mode, jwt, rules, external_auth })
+        Ok(Self { service, mode, jwt, rules, external_auth, tier, namespaces })
     }
 }
 

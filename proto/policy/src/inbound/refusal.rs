@@ -75,6 +75,14 @@ pub enum RefuseReason {
         /// The cause of the denial.
         ruling: AccessOutcome,
     },
+    /// The service's server is outside the mesh, and this workload may not connect to it.
+    #[error("the exit for service {service} cannot reach its server: {cause}")]
+    ExitClosed {
+        /// The requested service.
+        service: ServiceName,
+        /// Which policies refuse what.
+        cause: String,
+    },
 }
 
 impl RefuseReason {
@@ -87,7 +95,7 @@ impl RefuseReason {
             Self::PortUnknown { .. } => ReasonCode::PortUnknown,
             Self::NoRequests { .. } => ReasonCode::ProtocolViolation,
             Self::PolicyUnknown { .. } => ReasonCode::PolicyUnknown,
-            Self::Denied { .. } => ReasonCode::Denied,
+            Self::Denied { .. } | Self::ExitClosed { .. } => ReasonCode::Denied,
         }
     }
 }

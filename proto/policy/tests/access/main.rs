@@ -9,6 +9,7 @@
 
 mod corpus;
 mod fields;
+mod platform_tier;
 mod reference;
 mod semantics;
 

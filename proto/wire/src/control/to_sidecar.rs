@@ -110,8 +110,8 @@ pub struct ExportedTo {
 pub struct ServiceAccess {
     /// The service.
     pub service: ServiceName,
-    /// The policies that target it; at most [`AccessPolicy::MAX_PER_SERVICE`]. Without any, every
-    /// caller that can reach it is allowed.
+    /// The policies that target it; at most [`AccessPolicy::MAX_PER_SERVICE`], plus those of the
+    /// platform tier. Without any, every caller that can reach it is allowed.
     pub policies: Vec<(PolicyName, Arc<AccessPolicy>)>,
     /// This cluster and all linked clusters by trust domain, if there is a link or a rule matches
     /// on clusters; at most [`super::MAX_BUNDLES`].
@@ -268,8 +268,8 @@ pub struct Advice {
 pub struct EgressPolicies {
     /// The registry revision, as in [`Bundles`].
     pub revision: Revision,
-    /// At most [`EgressPolicy::MAX_PER_NAMESPACE`].
-    #[serde(deserialize_with = "at_most::<_, _, { EgressPolicy::MAX_PER_NAMESPACE }>")]
+    /// At most [`EgressPolicy::MAX_PER_WORKLOAD`].
+    #[serde(deserialize_with = "at_most::<_, _, { EgressPolicy::MAX_PER_WORKLOAD }>")]
     pub policies: Vec<(PolicyName, Arc<EgressPolicy>)>,
 }
 

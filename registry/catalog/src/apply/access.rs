@@ -1,8 +1,7 @@
 //! The index of access policies, and their limit per service.
 
 use crate::{Catalog, CatalogLimit, CommandRefusal};
-use causeway_model::{AccessPolicy, AccessTarget, PolicyName};
-use std::collections::BTreeSet;
+use causeway_model::{AccessPolicy, AccessTarget, PolicyName, PolicyTier};
 
 impl Catalog {
     /// Prepares for `name` to become `policy`, or to be removed.
@@ -11,28 +10,30 @@ impl Catalog {
         name: &PolicyName,
         policy: Option<&AccessPolicy>,
     ) -> Result<(), CommandRefusal> {
-        let before = self.access.get(name).map(|policy| policy.service());
-        let target = policy.map(AccessPolicy::service);
-        if target != before
-            && let Some(target) = target
+        let before = self.access.get(name).map(|policy| (policy.service(), policy.tier()));
+        let after = policy.map(|policy| (policy.service(), policy.tier()));
+        if after != before
+            && let Some((target, tier)) = after
         {
-            self.check_policy_limit(target, before)?;
+            self.check_policy_limit(name, target, tier)?;
         }
-        self.by_target.reindex(name, before, target);
+        let [before, after] = [before, after].map(|known| known.map(|(target, _)| target));
+        self.by_target.reindex(name, before, after);
         self.access_changed = self.revision;
         Ok(())
     }
 
-    /// Refuses another policy for `target` if a service would then have more than sidecars accept.
-    /// `before` is the policy's previous target, if any.
+    /// Refuses the policy `name` for `target` if a service would then have too many in `tier`.
     fn check_policy_limit(
         &self,
+        name: &PolicyName,
         target: &AccessTarget,
-        before: Option<&AccessTarget>,
+        tier: PolicyTier,
     ) -> Result<(), CommandRefusal> {
         let count = |target: &AccessTarget| {
-            let existing = self.by_target.get(target).map_or(0, BTreeSet::len);
-            existing - usize::from(before == Some(target) && existing > 0)
+            let others =
+                self.by_target.get(target).into_iter().flatten().filter(|one| *one != name);
+            others.filter(|one| self.access.get(one).is_some_and(|one| one.tier() == tier)).count()
         };
         let with_namespace = |target: &AccessTarget| match target {
             AccessTarget::Service(service) => {
@@ -48,6 +49,10 @@ impl Catalog {
         let is_wide = !matches!(target, AccessTarget::Service(_));
         let inside = self.by_target.keys().take_while(|_| is_wide).filter(is_inside);
         let most = inside.chain([target]).map(with_namespace).max().unwrap_or(0);
-        CatalogLimit::ServicePolicies.check(most + count(&AccessTarget::Cluster) + 1)
+        let limit = match tier {
+            PolicyTier::Namespace => CatalogLimit::ServicePolicies,
+            PolicyTier::Platform => CatalogLimit::PlatformPolicies,
+        };
+        limit.check(most + count(&AccessTarget::Cluster) + 1)
     }
 }

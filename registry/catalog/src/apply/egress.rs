@@ -1,7 +1,7 @@
 //! The egress policies of a workload, and their limit per namespace.
 
 use crate::{Catalog, CatalogLimit, CommandRefusal};
-use causeway_model::{EgressPolicy, Label, PolicyName, Revision, SpiffeId, SpiffeRole};
+use causeway_model::{EgressPolicy, Label, PolicyName, PolicyTier, Revision, SpiffeId, SpiffeRole};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ impl Catalog {
             return Vec::new();
         };
         let own = self.egress.after(None).filter(|(name, policy)| {
-            (policy.all_namespaces || *name.namespace() == namespace) && policy.selects(&account)
+            policy.covers(name.namespace(), &namespace) && policy.selects(&account)
         });
         own.map(|(name, policy)| (name.clone(), Arc::clone(policy))).collect()
     }
@@ -30,11 +30,17 @@ impl Catalog {
     ) -> Result<(), CommandRefusal> {
         let others = self.egress.after(None).filter(|(other, _)| *other != name);
         let mut counts = BTreeMap::<Option<&Label>, usize>::new();
+        let mut platform = 0;
         for (name, policy) in
             others.map(|(name, policy)| (name, &**policy)).chain(Some(name).zip(policy))
         {
+            if policy.tier == PolicyTier::Platform {
+                platform += 1;
+                continue;
+            }
             *counts.entry((!policy.all_namespaces).then(|| name.namespace())).or_default() += 1;
         }
+        CatalogLimit::PlatformPolicies.check(platform)?;
         let wide = counts.remove(&None).unwrap_or(0);
         CatalogLimit::NamespaceEgressPolicies
             .check(wide + counts.into_values().max().unwrap_or(0))?;

@@ -2,7 +2,7 @@
 
 use super::ConfigStore;
 use causeway_model::{
-    AccessAction, AccessMode, AccessPolicy, AccessRule, NodeId, Revision, ServiceName,
+    AccessAction, AccessMode, AccessPolicy, AccessRule, NodeId, PolicyTier, Revision, ServiceName,
 };
 use causeway_wire::control::{
     EgressPolicies, NewerRevisions, OutdatedPolicies, ServiceAccess, ToSidecar,
@@ -145,7 +145,9 @@ fn may_deny_more(new: &ServiceAccess, old: &ServiceAccess) -> bool {
         policies.map(|policy| (policy.issuers(), policy.external_check()))
     };
     let is_closed = |access| enforced(access).any(AccessPolicy::denies_by_default);
+    let platform = |access| enforced(access).filter(|policy| policy.tier() == PolicyTier::Platform);
     inputs(new).ne(inputs(old))
+        || platform(new).ne(platform(old))
         || new.selections != old.selections
         || is_closed(new) != is_closed(old)
         || !has_rules_of(new, old, AccessAction::Allow)

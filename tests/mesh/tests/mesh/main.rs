@@ -79,6 +79,7 @@ mod misspellings;
 mod networks;
 mod open_loop;
 mod overflow;
+mod platform_tier;
 mod protocol_violations;
 mod recovery;
 mod region_failover;

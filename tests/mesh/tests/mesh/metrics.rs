@@ -31,6 +31,7 @@ const AFTER_OTHER_EVENTS: &[&str] = &[
     "causeway_evacuation_rollback_timestamp_seconds",
     "causeway_evacuation_safe_to_stop",
     "causeway_evacuation_services",
+    "causeway_rejected_objects",
     "causeway_sidecar_balance_ejections_total",
     "causeway_sidecar_balance_retries_total",
     "causeway_traffic_broken_connections_total",

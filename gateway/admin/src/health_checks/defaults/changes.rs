@@ -90,6 +90,33 @@ pub(super) const CHANGES: &[DefaultsChange] = &[
         // only sidecars know which Services they have left
         affected: None,
     },
+    DefaultsChange {
+        since: Defaults::V0_3,
+        name: "fields without a value",
+        effect: "a policy, route, export or attestor is refused if it has a null field, or an \
+            empty list that would match everything",
+        preparation: "make templates leave out the whole rule or field",
+        // stored documents no longer have them
+        affected: None,
+    },
+    DefaultsChange {
+        since: Defaults::V0_3,
+        name: "namespace quotas",
+        effect: "on Kubernetes, a namespace gets only a share of each limit, and a rejected policy \
+            closes its target",
+        preparation: "correct rejected objects, and have at most 24 access policies for a Service \
+            and 40 egress policies in a namespace",
+        // only the controller knows the objects
+        affected: None,
+    },
+    DefaultsChange {
+        since: Defaults::V0_3,
+        name: "exits",
+        effect: "a sidecar that serves a host outside the mesh needs its egress policies to allow it",
+        preparation: "add those hosts to the egress policies of the exits",
+        // only sidecars know where their servers are
+        affected: None,
+    },
 ];
 
 fn services_that_are_also_imported(state: &GatewayState) -> BTreeSet<String> {

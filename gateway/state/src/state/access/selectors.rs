@@ -3,7 +3,6 @@
 use causeway_catalog::Catalog;
 use causeway_model::{
     AccessAction, AccessPolicy, ClusterLabels, ClusterName, ClusterSelection, ClusterSelector,
-    ServiceName,
 };
 use causeway_policy::ClustersByDomain;
 use std::collections::BTreeSet;
@@ -18,20 +17,19 @@ fn is_selected(
 ) -> bool {
     match catalog.cluster_labels(cluster) {
         Some(labels) => selector.matches(labels),
-        None if action == AccessAction::Allow => false,
+        None if action != AccessAction::Deny => false,
         // A member with a pairwise link must not escape a deny rule by leaving the federation.
         None => catalog.link(cluster).is_some() || selector.matches(&ClusterLabels::default()),
     }
 }
 
-/// Which of `clusters` each selector in the policies of `service` matches.
-pub(super) fn selections(
+/// Which of `clusters` each selector in `policies` matches.
+pub(super) fn selections<'a>(
     catalog: &Catalog,
-    service: &ServiceName,
+    policies: impl Iterator<Item = &'a Arc<AccessPolicy>>,
     clusters: &ClustersByDomain,
 ) -> Vec<ClusterSelection> {
-    let policies = catalog.access_policies_of(service);
-    let selectors: BTreeSet<_> = policies.flat_map(|(_, one)| one.cluster_selectors()).collect();
+    let selectors: BTreeSet<_> = policies.flat_map(|one| one.cluster_selectors()).collect();
     let resolve = |(action, selector): (AccessAction, &ClusterSelector)| {
         let matches = clusters.values().map(|name| is_selected(catalog, name, action, selector));
         ClusterSelection::new(action, selector.clone(), &Vec::from_iter(matches))

@@ -29,9 +29,17 @@ impl fmt::Debug for GatewayCollector {
 impl Collector for GatewayCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let mut gauges = GaugeSet::default();
-        for read in
-            [identity, registry, disk, certificates, paths, link_pairs, evacuations, statistics]
-        {
+        for read in [
+            identity,
+            registry,
+            disk,
+            certificates,
+            paths,
+            link_pairs,
+            evacuations,
+            statistics,
+            platform,
+        ] {
             read(&self.0, &mut gauges);
         }
         for ((name, help), series) in &gauges.0 {
@@ -108,6 +116,14 @@ fn registry(state: &GatewayState, gauges: &mut GaugeSet) {
         lag.map_or((0.0, 0.0), |lag| (lag.revisions as f64, lag.duration.as_secs_f64()));
     gauges.set("registry_lag_revisions", "Revisions that only other gateways have", revisions);
     gauges.set("registry_lag_seconds", "How long the oldest of them has been missing", seconds);
+}
+
+fn platform(state: &GatewayState, gauges: &mut GaugeSet) {
+    for (namespace, rejected) in &state.platform.read().rejected {
+        let labels = vec![("object_namespace", namespace.clone())];
+        let help = "Objects that this gateway's controller has rejected";
+        gauges.set_for(&labels, "rejected_objects", help, rejected.count.into());
+    }
 }
 
 fn disk(state: &GatewayState, gauges: &mut GaugeSet) {

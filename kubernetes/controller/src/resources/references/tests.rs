@@ -151,6 +151,7 @@ fn a_section_name_selects_one_port() {
         ports: Vec::new(),
         port_names: [("admin".to_owned(), 81), ("http".to_owned(), 80)].into(),
         unavailable_reason: None,
+        has_plain_endpoints: false,
         is_external: false,
     };
     let services =
