@@ -11,7 +11,7 @@ use crate::readiness::Readiness;
 use axum::extract::{Query, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
+use axum::routing::{MethodRouter, get};
 use axum::{Json, Router};
 use axum_server::Handle;
 use serde::{Deserialize, Serialize};
@@ -30,7 +30,7 @@ const MAX_READY_WAIT: Duration = Duration::from_secs(60);
 pub struct TelemetryServer {
     listener: TcpListener,
     addr: SocketAddr,
-    metrics: Metrics,
+    metrics: MethodRouter,
     readiness: Readiness,
     routes: Router,
 }
@@ -76,6 +76,7 @@ impl TelemetryServer {
         readiness: Readiness,
     ) -> io::Result<Self> {
         let addr = listener.local_addr()?;
+        let metrics = get(scrape).with_state(metrics);
         Ok(Self { listener, addr, metrics, readiness, routes: Router::new() })
     }
 
@@ -83,6 +84,12 @@ impl TelemetryServer {
     #[must_use]
     pub fn with_routes(self, routes: Router) -> Self {
         Self { routes, ..self }
+    }
+
+    /// Lets `guard` add middleware to `/metrics`.
+    #[must_use]
+    pub fn guard_metrics(self, guard: impl FnOnce(MethodRouter) -> MethodRouter) -> Self {
+        Self { metrics: guard(self.metrics), ..self }
     }
 
     /// The bound address, with the actual port.
@@ -97,7 +104,7 @@ impl TelemetryServer {
     pub async fn serve(self, token: CancellationToken) -> io::Result<()> {
         let router = self
             .routes
-            .route("/metrics", get(scrape).with_state(self.metrics))
+            .route("/metrics", self.metrics)
             .route("/live", get(|| async { "alive\n" }))
             .route("/ready", get(ready).with_state((self.readiness, token.clone())));
         let handle = Handle::new();

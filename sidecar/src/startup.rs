@@ -30,6 +30,7 @@ pub use ingress::check_certificates;
 use crate::config::{IngressSettings, SidecarConfig};
 use crate::health::{self, RefusingPorts};
 use crate::inbound::AppConnector;
+use crate::inbound::{MetricsGuard, PlaintextProxy};
 use crate::outbound::OutboundAdmission;
 use crate::peer::own_addresses;
 use crate::served_services::{ServedHealth, watch_exposure};
@@ -128,7 +129,6 @@ async fn start(
     listeners.ingress =
         ingress.map(|settings| BoundIngress::bind(settings, &mut sockets)).transpose()?;
     let capture = CaptureSockets::open(&config, &mut sockets)?;
-    serve_telemetry(&config, &metrics, &readiness, &tasks, &mut sockets, &ownership)?;
     let stop_workers = CancellationToken::new();
     let workers_guard = stop_workers.clone().drop_guard();
     let data = Workers::start(config.workers.min.into(), stop_workers)
@@ -150,6 +150,7 @@ async fn start(
     // traffic outside the mesh needs no gateway
     let capture = capture.begin(&config, &admission, &runtime, &metrics)?;
     let plaintext = plaintext::start(&config, &mut sockets, &admission, &drain, &runtime)?;
+    serve_telemetry(&config, &metrics, &readiness, &runtime, &mut sockets, &plaintext)?;
     let closed = addresses::closed(&config);
     let closed_sockets = closed_sockets::ClosedSocketUpdater::new(&config, ownership.clone());
     let udp_ports = udp_ports::resume(&config);
@@ -260,14 +261,17 @@ fn serve_telemetry(
     config: &SidecarConfig,
     metrics: &Metrics,
     readiness: &Readiness,
-    tasks: &Tasks,
+    ListenerTasks { tasks, ownership, .. }: &ListenerTasks,
     sockets: &mut StartupSockets,
-    ownership: &SocketOwnership,
+    plaintext: &Arc<PlaintextProxy>,
 ) -> Result<(), SidecarError> {
     let Some(addr) = config.telemetry else { return Ok(()) };
     let listener = sockets.tcp("telemetry", "--telemetry", "telemetry".to_owned(), addr)?;
     let server = TelemetryServer::from_listener(listener, metrics.clone(), readiness.clone())?;
+    let port = server.local_addr().port();
+    let guard = MetricsGuard::new(Arc::clone(plaintext), port, &config.inbound.metrics_from);
     let server = server.with_routes(health::probe_routes(config));
+    let server = server.guard_metrics(|route| guard.protect(route));
     let ownership = ownership.clone();
     let end = tasks.token();
     tasks.spawn_critical("telemetry", async move {

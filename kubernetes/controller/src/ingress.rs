@@ -12,6 +12,7 @@ mod gateways;
 mod listeners;
 mod objects;
 mod plan;
+mod refusal;
 mod route_index;
 mod routes;
 #[cfg(test)]

@@ -18,6 +18,7 @@ mod path;
 mod pattern;
 mod selection;
 mod stored;
+mod tier;
 
 pub use caller::{CallerMatch, SpiffePattern};
 pub use condition::{AccessConditions, AccessHeaderName, ClaimName, ValuePattern};
@@ -32,8 +33,9 @@ pub use operation::{AccessHostPattern, AccessPort, MethodName, OperationMatch};
 pub use path::{GrpcPattern, PathPattern, RequestPath, RequestPathError};
 pub use pattern::{AccountPattern, DomainPattern, NamePattern};
 pub use selection::ClusterSelection;
+pub use tier::{NamespaceSelection, PolicyTier};
 
-use crate::{NamespaceSelection, ParseError, PolicyTier, ServiceName, Since};
+use crate::{ParseError, ServiceName, Since};
 use derive_more::Display;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -18,6 +18,9 @@ pub const MAX_ENTRY_BYTES: usize = 256 << 10;
 /// still fit into one request to the admin API.
 pub const MAX_TOTAL_BYTES: usize = 8 << 20;
 
+/// The end of the service account that the ingress of a Gateway runs as.
+pub const ACCOUNT_SUFFIX: &str = "-causeway";
+
 /// The start of the key of a [`BackendEntry`].
 const BACKEND: &str = "backend ";
 
@@ -86,6 +89,9 @@ pub struct RouteEntry {
     pub listeners: Box<[Arc<str>]>,
     /// Its parent is the ingress, as `ACCOUNT.NAMESPACE`.
     pub spec: Arc<Route>,
+    /// Replaces `spec` if backends have `clusterset`, which ingresses before 0.3 cannot read.
+    #[serde(default, skip_serializing_if = "Since::<5>::omit")]
+    pub clusterset_spec: Option<Arc<Route>>,
 }
 
 /// A port of a service.
@@ -101,9 +107,6 @@ pub struct BackendEntry {
     /// Its servers, if it is outside the mesh.
     #[serde(default)]
     pub addresses: Vec<SocketAddr>,
-    /// Whether routes mean its clusterset name, although this cluster has the service too.
-    #[serde(default, skip_serializing_if = "Since::<5>::omit")]
-    pub is_clusterset: bool,
 }
 
 impl BackendEntry {
@@ -207,13 +210,8 @@ mod tests {
     #[test]
     fn backends_are_found_by_their_keys() {
         let service: ServiceName = "web.shop".parse().unwrap();
-        let backend = BackendEntry {
-            service: service.clone(),
-            port: 80,
-            http2: false,
-            addresses: vec![],
-            is_clusterset: false,
-        };
+        let backend =
+            BackendEntry { service: service.clone(), port: 80, http2: false, addresses: vec![] };
         let keys = ["HTTPRoute a.b:1", &backend.key(), "listener a.b:1"];
         let entries = keys.map(|key| (key.into(), "".into())).into();
         assert_eq!(Vec::from_iter(backend_services(&entries)), [service]);

@@ -40,7 +40,6 @@ mod spill_reason;
 mod stale_policy;
 mod text;
 mod text_enum;
-mod tier;
 mod version;
 mod vip;
 
@@ -48,8 +47,9 @@ pub use access::{
     AccessAction, AccessConditions, AccessHeaderName, AccessHostPattern, AccessList, AccessMode,
     AccessPolicy, AccessPort, AccessRule, AccessTarget, AccountPattern, CallerMatch, ClaimName,
     ClusterSelection, DomainPattern, DryRunRefusal, ExternalCheck, GrpcPattern, IpNetwork,
-    IssuerKeys, JwksUri, KeySet, MethodName, NamePattern, OperationMatch, PathPattern, PolicyName,
-    RequestPath, RequestPathError, SpiffePattern, TokenIssuer, TokenParty, ValuePattern,
+    IssuerKeys, JwksUri, KeySet, MethodName, NamePattern, NamespaceSelection, OperationMatch,
+    PathPattern, PolicyName, PolicyTier, RequestPath, RequestPathError, SpiffePattern, TokenIssuer,
+    TokenParty, ValuePattern,
 };
 pub use address::HostPort;
 pub use attestor::{
@@ -81,6 +81,5 @@ pub use spiffe::{SpiffeId, SpiffeRole, TrustDomain};
 pub use spill_reason::SpillReason;
 pub use stale_policy::StalePolicy;
 pub use text_enum::TextEnum;
-pub use tier::{NamespaceSelection, PolicyTier};
 pub use version::{Lineage, REVISION_GAP, StaleVersion, Version};
 pub use vip::{Vip, VipName, VipRange};

@@ -7,6 +7,8 @@
 //!   without one is open to every caller that can reach it.
 //! - An unauthenticated caller is only allowed by its network. It could be any workload, so deny
 //!   rules about identities apply to it.
+//! - So can the caller behind a [shared proxy](Caller::behind_proxy). Only a rule that names the
+//!   proxy's service account allows it.
 //! - Dry-run policies never change the outcome. [`AccessDecision::dry_run`] is the outcome if they
 //!   were enforced too.
 //!
@@ -50,13 +52,15 @@ pub struct Caller {
     /// Set if it is unauthenticated.
     address: Option<IpAddr>,
     pub(crate) is_own_ingress: bool,
+    /// Whether `id` stands for an unknown caller in its cluster.
+    is_proxied: bool,
 }
 
 impl Caller {
     /// Creates a caller from the verified identity `id`.
     pub fn new(id: SpiffeId) -> Self {
         let role = id.role();
-        Self { id, role, address: None, is_own_ingress: false }
+        Self { id, role, address: None, is_own_ingress: false, is_proxied: false }
     }
 
     /// Creates the caller for an ingress in the same process. It may also call services that the
@@ -68,6 +72,14 @@ impl Caller {
     /// Creates a caller that connects in plaintext from `ip`.
     pub fn unauthenticated(ip: IpAddr) -> Self {
         Self { address: Some(ip), ..Self::new(SpiffeId::unauthenticated(ip)) }
+    }
+
+    /// The unknown pod for which this caller calls, if it is one of the chart's proxies. Their
+    /// service account is named after the release. A workload that imitates it only loses access.
+    pub(crate) fn behind_proxy(&self) -> Option<Self> {
+        let SpiffeRole::Workload { account, .. } = &self.role else { return None };
+        let release = account.as_str().strip_suffix("-proxy")?;
+        release.contains("causeway").then(|| Self { is_proxied: true, ..self.clone() })
     }
 
     /// Whether it has proved an identity.

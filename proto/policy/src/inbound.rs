@@ -10,8 +10,8 @@ use crate::{
     AccessDecision, AccessOutcome, AccessRules, ApplicableCheck, Caller, ExportSet, Operation,
 };
 use causeway_model::{
-    AccessMode, AccessPolicy, PolicyName, PortKey, PortSet, Protocol, ServiceName, SpiffeRole,
-    TokenIssuer, Transport, TrustDomain,
+    AccessMode, AccessPolicy, Defaults, PolicyName, PortKey, PortSet, Protocol, ServiceName,
+    SpiffeRole, TokenIssuer, Transport, TrustDomain,
 };
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -56,6 +56,7 @@ pub struct InboundPolicy {
     access: BTreeMap<ServiceName, AccessRules>,
     application: PortBindings,
     closed_exits: ClosedExits,
+    defaults: Defaults,
 }
 
 impl InboundPolicy {
@@ -79,6 +80,7 @@ impl InboundPolicy {
             access,
             application: PortBindings::default(),
             closed_exits: ClosedExits::new(),
+            defaults: Defaults::default(),
         }
     }
 
@@ -92,6 +94,12 @@ impl InboundPolicy {
     #[must_use]
     pub fn with_closed_exits(self, closed_exits: ClosedExits) -> Self {
         Self { closed_exits, ..self }
+    }
+
+    /// Sets the cluster's choice of default behavior.
+    #[must_use]
+    pub fn with_defaults(self, defaults: Defaults) -> Self {
+        Self { defaults, ..self }
     }
 
     /// Whether any policy has an authorization server.
@@ -298,7 +306,8 @@ impl InboundPolicy {
             let service = service.clone();
             return InboundDecision::refused(RefuseReason::Denied { caller, service, ruling });
         }
-        let decision = rules.decide(caller, operation);
+        let proxied = (self.defaults >= Defaults::V0_3).then(|| caller.behind_proxy()).flatten();
+        let decision = rules.decide(proxied.as_ref().unwrap_or(caller), operation);
         let refused = (!decision.is_allowed()).then(|| RefuseReason::Denied {
             caller: caller.id().clone(),
             service: service.clone(),

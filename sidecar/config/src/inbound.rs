@@ -1,6 +1,7 @@
 //! The `[inbound]` table: how traffic reaches the application.
 
 use crate::probe::ProbeSpec;
+use crate::scraper::ScraperSource;
 use crate::variant_names::from_variant_name;
 use causeway_runtime::config::PodUse::Reserved;
 use causeway_runtime::config::setting::{list, value};
@@ -26,6 +27,9 @@ settings! {
         /// repeatable.
         pub loopback_ports: Vec<u16> =
             list("PORT").rule("ports from 1 to 65535", |ports| !ports.contains(&0)),
+        /// Who may read /metrics although access policies for the whole namespace deny it: a
+        /// network, or the addresses of a DNS name; repeatable.
+        pub metrics_from: Vec<ScraperSource> = list("CIDR|NAME"),
         /// A probe that /probe/N on the telemetry port performs: http:PORT/PATH, https:PORT/PATH,
         /// tcp:PORT or grpc:PORT[/SERVICE]; repeatable, numbered from 0.
         pub probes: Vec<ProbeSpec> = list("PROBE").in_pods(Reserved),

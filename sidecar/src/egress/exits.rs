@@ -57,7 +57,8 @@ mod tests {
 
     fn closed(defaults: Defaults, specs: &[&Value]) -> String {
         let text = r#"state-dir = "s"
-            serve = ["app.shop:80=127.0.0.1:80", "db.shop:80=db.test:5432", "ip.shop:80=192.0.2.1:80"]"#;
+            serve = ["app.shop:80=127.0.0.1:80", "db.shop:80=db.test:5432",
+                "ip.shop:80=192.0.2.1:80"]"#;
         let config = SidecarConfig::from_toml("x".as_ref(), text, Default::default()).unwrap();
         let policy = |spec: &&Value| {
             ("a.b".parse().unwrap(), serde_json::from_value(Value::clone(spec)).unwrap())

@@ -9,7 +9,7 @@ use super::refusal::StreamRefusal;
 use super::request::InboundRequest;
 use crate::access_log::DryRunDenial;
 use crate::config::{PlaintextMode, SharedPortsMode};
-use causeway_model::{AccessMode, PortKey, ServiceName};
+use causeway_model::{AccessMode, Defaults, PortKey, ServiceName};
 use causeway_policy::{
     AccessOutcome, Caller, InboundDecision, InboundPolicy, Operation, PendingHeaders, PortScope,
     RefuseReason,
@@ -17,6 +17,7 @@ use causeway_policy::{
 use causeway_wire::CloseCode;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::watch;
 use tokio::time::timeout;
 
 /// What a caller wants to do on the port: an [`Operation`] without a service.
@@ -266,21 +267,48 @@ pub(super) fn wait_revoked(call: &InboundCall<'_>) -> impl Future<Output = Strea
 }
 
 /// Resolves when `refuses` returns a refusal. It is called now and on every policy change.
+/// Also resolves when a network policy denies the call.
 pub(super) async fn wait_policy_refusal(
     call: &InboundCall<'_>,
     refuses: impl Fn(&Arc<InboundPolicy>) -> Option<StreamRefusal>,
 ) -> StreamRefusal {
     let mut policy = call.inbound.policy.clone();
     loop {
-        let now = Arc::clone(&policy.borrow_and_update());
-        if let Some(refused) = refuses(&now) {
-            tracing::debug!(cause = refused.detail, "a policy change ends the call");
-            return refused;
+        // a block of its own keeps these out of the future
+        {
+            let now = Arc::clone(&policy.borrow_and_update());
+            if let Some(refused) = refuses(&now) {
+                tracing::debug!(cause = refused.detail, "a policy change ends the call");
+                return refused;
+            }
         }
-        drop(now);
-        if policy.changed().await.is_err() {
+        if call.inbound.callers.is_some() && *call.inbound.defaults.borrow() >= Defaults::V0_3 {
+            // boxed to keep the other calls small
+            if let Some(refused) = Box::pin(wait_change_or_denial(call, &mut policy)).await {
+                return refused;
+            }
+        } else if policy.changed().await.is_err() {
             // the control plane has stopped, so the policy cannot change
             return std::future::pending().await;
         }
+    }
+}
+
+/// Returns `None` when `policy` changes, or the refusal when a network policy denies `call`.
+async fn wait_change_or_denial(
+    call: &InboundCall<'_>,
+    policy: &mut watch::Receiver<Arc<InboundPolicy>>,
+) -> Option<StreamRefusal> {
+    let denied = async {
+        let InboundCaller::Meshed(peer, header) = call.caller else { return None };
+        let port = port_of(header);
+        let bound = call.inbound.policy.borrow().application_port(&header.service, port);
+        Some(call.inbound.callers.as_ref()?.wait_denied(peer, bound.unwrap_or(port)).await)
+    };
+    tokio::select! {
+        biased;
+        Some(refused) = denied => Some(refused),
+        Ok(()) = policy.changed() => None,
+        else => std::future::pending().await,
     }
 }

@@ -1,7 +1,8 @@
 //! Serves captured connections from callers without a sidecar.
 //!
 //! The caller is unauthenticated, and must pass the policies of every service that leads to the
-//! port it dialed. Bytes are relayed unchanged, unless they are HTTP and a policy or limit applies.
+//! port it dialed. Bytes are relayed unchanged, unless they are HTTP and a policy or limit applies,
+//! or the caller could forge the identity header.
 
 mod http;
 mod responder;
@@ -23,15 +24,15 @@ use crate::quic_stream::RelayEnd;
 use crate::relay::{RelaySide, relay_plain, reset_tcp, wait_plain_idle};
 use crate::wake_filter::poll_when_woken;
 use causeway_capture::original_destination;
-use causeway_model::{AccessMode, ReasonCode};
-use causeway_policy::Caller;
+use causeway_model::{AccessMode, Defaults, PortKey, Protocol, ReasonCode};
+use causeway_policy::{Caller, Operation, PortScope};
 use causeway_runtime::workers::allow_moves;
 use causeway_runtime::{Drain, InSpan};
 use causeway_wire::CloseCode;
 use socket2::{SockRef, TcpKeepalive};
 use std::future::poll_fn;
 use std::io;
-use std::net::{SocketAddr, TcpListener};
+use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::ops::ControlFlow;
 use std::pin::pin;
 use std::sync::{Arc, Once};
@@ -78,6 +79,20 @@ impl PlaintextProxy {
     /// Applies the policies of `inbound` from now on. Later calls have no effect.
     pub(crate) fn attach(&self, inbound: &Arc<InboundProxy>) {
         let _ = self.mesh.set(Arc::clone(inbound));
+    }
+
+    /// Whether the policies for ports without a Service deny `from` the sidecar's own `port`.
+    pub(crate) fn denies(&self, from: IpAddr, port: PortKey) -> bool {
+        let Some(inbound) = self.mesh.get() else { return false };
+        let policy = inbound.current_policy();
+        let caller = Caller::unauthenticated(from);
+        let operation = Operation::Opaque { port };
+        matches!(self.mode, PlaintextMode::Enforce | PlaintextMode::Refuse)
+            && *inbound.defaults.borrow() >= Defaults::V0_3
+            && policy.has_no_service(port)
+            && policy
+                .bindings(PortScope::Application(port))
+                .any(|one| !policy.authorize_binding(&caller, &one, &operation).is_allowed())
     }
 
     /// Accepts redirected connections on `listener` until the last drain begins.
@@ -276,12 +291,22 @@ impl PlaintextCall {
         let call = self.to(inbound);
         let policies = CallPolicies::of(&call);
         let policy = inbound.current_policy();
-        let restricts_http = policy
+        let protects_identity = enforces && *inbound.defaults.borrow() >= Defaults::V0_3;
+        let restricts_http = policy.bindings(policies.scope).any(|one| {
+            one.port.protocol.may_carry_http()
+                && (protects_identity || policy.is_restricted(&one.service))
+        });
+        let mut is_http = policy
             .bindings(policies.scope)
-            .any(|one| one.port.protocol.may_carry_http() && policy.is_restricted(&one.service));
+            .map(|one| matches!(one.port.protocol, Protocol::Http | Protocol::Grpc));
+        let is_declared_http = is_http.next() == Some(true) && is_http.all(|is_http| is_http);
         match [PortAccess::Opaque, PortAccess::Opening].map(|one| policies.admit(&policy, one)) {
             [Err(refused), Err(_)] => PlaintextHandling::Refuse(refused),
             [Err(refused), Ok(_)] => PlaintextHandling::RequestsOnly(refused),
+            _ if protects_identity && is_declared_http => {
+                let detail = "the port is declared as HTTP, but the caller has sent no request";
+                PlaintextHandling::RequestsOnly(StreamRefusal::new(CloseCode::Denied, &detail))
+            }
             // a dry run parses requests only if its result depends on them
             [Ok(Some(_)), Ok(None)] => PlaintextHandling::Detect,
             _ if enforces && restricts_http => PlaintextHandling::Detect,

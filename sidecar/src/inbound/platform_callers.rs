@@ -102,6 +102,33 @@ impl PlatformCallers {
         }
     }
 
+    /// Resolves when enforced network policies deny an open call to the application's `port`.
+    pub(super) async fn wait_denied(&self, peer: &PeerConnection, port: PortKey) -> StreamRefusal {
+        let mut placement = self.placement.clone();
+        let mut answer = peer.platform_answer.get().map(|(answer, _)| answer.clone());
+        loop {
+            placement.mark_unchanged();
+            // the platform forgets a pod that is stopping, but that is no change of a policy
+            let is_known = answer.as_mut().is_none_or(|answer| {
+                matches!(
+                    answer.borrow_and_update().as_deref(),
+                    Some(AddressAnswer::Caller(caller)) if !caller.addresses.is_empty()
+                )
+            });
+            if is_known
+                && matches!(self.verdict(peer, port), NetworkVerdict::Denied(AccessMode::Enforce))
+            {
+                return StreamRefusal::new(CloseCode::Denied, &denial(peer, port));
+            }
+            let answer_changed = async { answer.as_mut()?.changed().await.ok() };
+            tokio::select! {
+                Ok(()) = placement.changed() => {}
+                Some(()) = answer_changed => {}
+                else => return std::future::pending().await,
+            }
+        }
+    }
+
     fn verdict(&self, peer: &PeerConnection, port: PortKey) -> NetworkVerdict {
         let status = self.placement.borrow();
         let placement = match &*status {

@@ -136,7 +136,7 @@ impl AssignedConfiguration {
                 routes.entry(listener.clone()).or_default().push(CachedRoute {
                     name: entry.name.clone(),
                     created: Revision(entry.created),
-                    route: Arc::clone(&entry.spec),
+                    route: Arc::clone(entry.clusterset_spec.as_ref().unwrap_or(&entry.spec)),
                 });
             }
         }

@@ -92,14 +92,7 @@ impl AssignedIngress {
             let defaults_before =
                 std::mem::replace(&mut defaults, *self.control.defaults().borrow());
             if has_changed || defaults != defaults_before || !errors.is_empty() {
-                let imports = config.backends().filter(|backend| backend.is_clusterset);
-                let imports: BTreeMap<_, _> = imports
-                    .map(|backend| {
-                        (backend.service.clone(), VipName::clusterset(backend.service.clone()))
-                    })
-                    .collect();
                 let subscribe = |to: &VipName| {
-                    let to = imports.get(&to.service).unwrap_or(to);
                     joining.hold(&to.service, self.subscribe(to, &outside, defaults))
                 };
                 errors = self.open(&mut ports, config.compile(&name, &subscribe));
@@ -160,7 +153,8 @@ impl AssignedIngress {
         outside: &ServersByPort,
         defaults: Defaults,
     ) -> SubscribedService {
-        let Some(own) = self.own_view(&to.service, outside) else {
+        let own = self.own_view(&to.service, outside).filter(|_| !to.is_clusterset());
+        let Some(own) = own else {
             return self.services.subscribe(to);
         };
         if defaults < Defaults::V0_3 {

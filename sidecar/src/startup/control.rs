@@ -162,7 +162,12 @@ pub(super) fn policy(
         let egress = control.egress().borrow().clone().unwrap_or_default();
         let exits = closed_exits(&config, &egress, sources.defaults);
         let policy = InboundPolicy::new(own.clone(), served, exports, rules);
-        Arc::new(policy.with_application(application).with_closed_exits(exits))
+        Arc::new(
+            policy
+                .with_application(application)
+                .with_closed_exits(exits)
+                .with_defaults(sources.defaults),
+        )
     };
     let (sender, policy) = watch::channel(compile());
     let sender = Mutex::new(sender);

@@ -5,6 +5,7 @@ use super::requests::{Body, all, field, get, one, post, text, two, web_on};
 use super::tokens::Signer;
 use crate::metrics::TrafficDirection::Inbound;
 use causeway_http::IDENTITY;
+use causeway_model::Defaults;
 use causeway_runtime::clock::unix_now;
 use http::{HeaderMap, Request, Response};
 use http_body_util::{BodyExt, StreamBody};
@@ -116,6 +117,18 @@ async fn the_identity_header_is_removed_from_heads_and_trailers() {
     assert_eq!([field(&response, "x-caller"), field(&response, "etag")], ["", "2"]);
     let echoed = response.collect().await.unwrap();
     assert_eq!(echoed.trailers().unwrap().keys().collect::<Vec<_>>(), ["etag"]);
+}
+
+#[tokio::test]
+async fn with_the_new_defaults_it_is_also_removed_without_a_policy() {
+    let pod = Pod::start(web().await, ENFORCE).await;
+    pod.policies(Some(&[]));
+    for (defaults, seen) in [(Defaults::V0_2, "1"), (Defaults::V0_3, "")] {
+        pod.server.defaults.send_replace(defaults);
+        let mut request = get("/");
+        request.headers_mut().insert(IDENTITY, 1.into());
+        assert_eq!(field(&send(pod.plain, request).await, "x-caller"), seen);
+    }
 }
 
 #[tokio::test]

@@ -136,4 +136,5 @@ pub fn inbound_policy(
         BTreeMap::from([(service.clone(), catalog.export_domains(service))]),
         BTreeMap::from([(service.clone(), rules.with_selections(selections))]),
     )
+    .with_defaults(catalog.defaults())
 }

@@ -3,6 +3,7 @@
 use super::cache::IngressObjects;
 use super::objects::{NamedPort, SliceObject};
 use crate::object_key::ObjectKey;
+use causeway_model::Defaults;
 use causeway_model::ingress::BackendEntry;
 use std::collections::{BTreeSet, HashMap};
 use std::net::SocketAddr;
@@ -87,26 +88,24 @@ impl<'a> BackendIndex<'a> {
         &self,
         all: impl Iterator<Item = &'k BackendKey> + Clone,
     ) -> Vec<BackendEntry> {
-        // The mesh has one name for a Service and its import.
-        let imported: BTreeSet<_> =
-            all.clone().filter(|key| key.is_import).map(|key| &key.service).collect();
+        // A Service and its import have one entry. Before 0.3 they also have one name.
+        let prefers_import = self.objects.quotas.defaults < Defaults::V0_3;
+        let preferred = all.clone().filter(|key| key.is_import == prefers_import);
+        let preferred: BTreeSet<_> = preferred.map(|key| &key.service).collect();
         let entry = |key: &BackendKey| {
             let port = self.declared_port(key).ok()?;
             let declared = self.objects.declared.as_ref()?.get(&key.service);
             let is_outside = declared.is_some_and(|service| service.is_outside_mesh())
-                && !imported.contains(&key.service);
+                && preferred.contains(&key.service) != prefers_import;
             Some(BackendEntry {
                 service: key.service.service_name().parse().ok()?,
                 port: self.mesh_port(key).ok()?,
-                is_clusterset: declared.is_some() && imported.contains(&key.service),
                 http2: port.app_protocol == "kubernetes.io/h2c",
                 addresses: if is_outside { self.servers(key, port) } else { Vec::new() },
             })
         };
         all.filter_map(entry)
-            .filter(|backend| {
-                backend.http2 || backend.is_clusterset || !backend.addresses.is_empty()
-            })
+            .filter(|backend| backend.http2 || !backend.addresses.is_empty())
             .collect()
     }
 

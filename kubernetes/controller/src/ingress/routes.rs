@@ -3,6 +3,7 @@
 use super::backends::{BackendIndex, BackendKey};
 use super::cache::IngressObjects;
 use super::objects::{RULES, RouteObject};
+use super::refusal::{FAULT, GatewayOwnership, refusal};
 use crate::kinds::SourceKind;
 use crate::object_key::ObjectKey;
 use crate::resources::gateway_api::translate_rule;
@@ -10,8 +11,8 @@ use crate::resources::grants::GrantTarget;
 use crate::resources::object_status::StatusCondition;
 use crate::resources::references::RouteResolver;
 use crate::resources::route_spec::{items, label};
-use causeway_model::Route;
 use causeway_model::ingress::{IngressEntry, RouteEntry};
+use causeway_model::{Defaults, Route, format};
 use causeway_policy::route::check_route;
 use serde_json::{Map, Value, json};
 use std::cell::RefCell;
@@ -32,9 +33,6 @@ const EXTENSIONS: [&str; 10] = [
     "sessionPersistence",
     "timeouts",
 ];
-
-/// The only filter among them.
-const FAULT: &str = "faultInjection";
 
 /// The keys of the listeners that a route is attached to, by ingress.
 pub(super) type RouteAttachments = BTreeMap<Arc<str>, Vec<Arc<str>>>;
@@ -92,7 +90,7 @@ impl RouteInput<'_> {
             services: None,
             grants,
             find_port: Some(&find_port),
-            marks_imports: false,
+            marks_imports: self.objects.quotas.defaults >= Defaults::V0_3,
         };
         let mut spec: Value = serde_json::from_str(&self.route.source).ok()?;
         if spec["rules"][0].is_null() {
@@ -103,7 +101,8 @@ impl RouteInput<'_> {
             match self.rules(resolved.spec, &spec).and_then(|rules| self.entries(&rules)) {
                 Ok(entries) => (entries, None),
                 Err(error) => {
-                    let entries = refusal(&spec).and_then(|rules| self.entries(&rules).ok());
+                    let refusal = refusal(&spec, self.ownership());
+                    let entries = refusal.and_then(|rules| self.entries(&rules).ok());
                     (entries.unwrap_or_default(), Some(error.to_string()))
                 }
             };
@@ -123,6 +122,14 @@ impl RouteInput<'_> {
             grants_version: self.objects.grants_version,
             attachments: self.attachments,
         })
+    }
+
+    fn ownership(&self) -> GatewayOwnership {
+        let is_own = |ingress: &Arc<str>| ingress.rsplit('.').next() == Some(&*self.key.namespace);
+        match self.attachments.keys().all(is_own) {
+            true => GatewayOwnership::Own,
+            false => GatewayOwnership::Foreign,
+        }
     }
 
     /// Translates the rules of the resolved `spec`, and adds the fields of [`RULES`].
@@ -158,41 +165,19 @@ impl RouteInput<'_> {
                 "parentRefs": [{ "name": ingress }], "hostnames": hostnames, "rules": spec["rules"]
             }))?;
             check_route(&route).pop().map_or(Ok(()), Err)?;
+            // the format of 0.2.0 lacks `clusterset`
+            let earlier: Route = serde_json::from_value(format::in_version(4, || json!(route)))?;
             let entry = IngressEntry::Route(RouteEntry {
                 name: format!("{}-{protocol}.{namespace}", label(name)).parse()?,
                 created: created.unsigned_abs(),
                 listeners: listeners.as_slice().into(),
-                spec: route.into(),
+                clusterset_spec: (route != earlier).then(|| route.into()),
+                spec: earlier.into(),
             });
             Ok(serde_json::to_string(&entry)?.into())
         };
         self.attachments.iter().map(entry).collect()
     }
-}
-
-/// What replaces an invalid route that may restrict its requests, so that no other route gets them.
-fn refusal(spec: &Value) -> Option<Value> {
-    let rules = spec["rules"].as_array()?;
-    let mut filters = rules.iter().filter_map(|rule| rule["filters"].as_array()).flatten();
-    if spec[RULES].is_null() && !filters.any(|filter| filter.get("externalAuth").is_some()) {
-        return None;
-    }
-    let failure = json!([{ FAULT: { "abort": { "statusCode": 500 } } }]);
-    let refuse = |rule: &Value| {
-        let matches = rule["matches"].as_array().into_iter().flatten().map(usable_match);
-        json!({ "matches": Value::from_iter(matches), "filters": failure })
-    };
-    let rules = Value::from_iter(rules.iter().map(refuse));
-    Some(json!({ "hostnames": spec["hostnames"], "rules": rules }))
-}
-
-/// `one`, or a wider match if it is invalid.
-fn usable_match(one: &Value) -> Value {
-    let is_valid = |one: &Value| {
-        let route = json!({ "parentRefs": [{ "name": "a.b" }], "rules": [{ "matches": [one] }] });
-        serde_json::from_value(route).is_ok_and(|route| check_route(&route).is_empty())
-    };
-    [one.clone(), json!({ "path": one["path"] })].into_iter().find(is_valid).unwrap_or(json!({}))
 }
 
 /// Moves a rule's [`FAULT`] to its filters. The failure for an invalid reference takes precedence.

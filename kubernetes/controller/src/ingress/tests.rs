@@ -124,6 +124,26 @@ fn the_annotation_adds_only_known_fields_to_known_rules() {
 }
 
 #[test]
+fn an_import_does_not_replace_the_service_of_the_same_name() {
+    let mut world = GatewayWorld::new();
+    world.0.quotas.defaults = causeway_model::Defaults::V0_3;
+    world.set("ServiceImport", "shop", "", &json!({ "ports": [{ "port": 80 }] }));
+    let group = "multicluster.x-k8s.io";
+    let import = json!({ "group": group, "kind": "ServiceImport", "name": "a", "port": 80 });
+    let rule = json!({ "backendRefs": [{ "name": "a", "port": 80 }, import] });
+    let parent = json!({ "group": GATEWAY_API, "kind": "Gateway", "name": "a" });
+    world.set("HTTPRoute", "shop", "{}", &json!({ "parentRefs": [parent], "rules": [rule] }));
+    world.expect("clusterset", "Accepted");
+    let entry = &world.1.ingresses["a-causeway.shop"].entries["HTTPRoute shop/a"];
+    let entry: Value = serde_json::from_str(entry).unwrap();
+    let marks = |spec: &str| {
+        [0, 1].map(|at| entry["route"][spec]["rules"][0]["backendRefs"][at]["clusterset"] == true)
+    };
+    assert_eq!(marks("clusterset_spec"), [false, true]);
+    assert_eq!(marks("spec"), [false, false], "earlier ingresses would refuse it");
+}
+
+#[test]
 fn an_injected_fault_does_not_hide_a_missing_backend() {
     let mut world = GatewayWorld::new();
     let abort = |percent: u32| {

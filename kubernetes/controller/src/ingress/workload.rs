@@ -4,6 +4,7 @@ use super::objects::GATEWAY;
 use crate::labels::INGRESS;
 use crate::object_key::ObjectKey;
 use crate::resources::route_spec::{items, label_within};
+use causeway_model::ingress::ACCOUNT_SUFFIX;
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::{Service, ServiceAccount};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -48,7 +49,10 @@ pub(super) struct IngressWorkload {
 pub(super) fn workload_key(ObjectKey { namespace, name }: &ObjectKey) -> ObjectKey {
     // A Service's name starts with a letter. The dot adds a hash, which keeps names distinct.
     let prefix = if name.starts_with(char::is_alphabetic) { "" } else { "gateway." };
-    ObjectKey::new(namespace, &format!("{}-causeway", label_within(&format!("{prefix}{name}"), 54)))
+    ObjectKey::new(
+        namespace,
+        &format!("{}{ACCOUNT_SUFFIX}", label_within(&format!("{prefix}{name}"), 54)),
+    )
 }
 
 /// Their kinds, in the order of [`IngressWorkload::objects`].

@@ -11,6 +11,7 @@ use crate::list_tracker::{ListTracker, WatchResult};
 use crate::object_key::ObjectKey;
 use crate::reconcile::{LeaderContext, Reconcile, ReconcileError};
 use causeway_inject::{INJECT, INJECTS_SINCE, SIDECAR};
+use causeway_model::Defaults;
 use detection::{InjectionMetadata, gets_sidecar, is_missed, owner_of};
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
@@ -19,8 +20,8 @@ use k8s_openapi::api::core::v1::{Namespace, Pod};
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{ListParams, PartialObjectMeta, Patch, PatchParams};
 use kube::runtime::watcher;
-use kube::{Api, Client, ResourceExt};
-use pacing::{RepairProgress, live_count, next_evictions};
+use kube::{Api, Client, Resource, ResourceExt};
+use pacing::{RepairProgress, is_only_available, live_count, next_evictions};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -151,6 +152,8 @@ impl MissedInjectionReconciler {
     ) -> kube::Result<()> {
         const MESSAGE: &str = "evicted a pod that has no sidecar, because the API server did not \
             reach the injection webhook; if this repeats, run `causeway check`";
+        const KEPT: &str = "this pod has no sidecar, and is not evicted because it is the only \
+            ready replica: run `kubectl rollout restart`";
         let (namespace, uid) = &owner;
         let api = Api::<Pod>::namespaced(leader.client.clone(), namespace);
         let mut replicas = api.list(&ListParams::default()).await?.items;
@@ -168,6 +171,12 @@ impl MissedInjectionReconciler {
         }
         for pod in next_evictions(wanted, &replicas, Timestamp::now()) {
             let name = pod.name_any();
+            if leader.quotas.defaults >= Defaults::V0_3 && is_only_available(pod, &replicas) {
+                if progress.kept.replace(name.clone()) != Some(name) {
+                    leader.events.warn(pod.object_ref(&()), "MissedInjection", KEPT);
+                }
+                break;
+            }
             if let Err(error) = evict(leader, pod, "MissedInjection", MESSAGE).await {
                 tracing::debug!(
                     namespace, pod = name, %error,

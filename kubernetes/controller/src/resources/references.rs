@@ -215,13 +215,12 @@ impl RouteResolver<'_> {
             problem.get_or_insert(ObjectRejection::new("ref-not-permitted", message));
             return Ok(false);
         }
-        let Some(find) = self.find_port else {
-            if self.marks_imports && kind == "ServiceImport" {
-                backend["clusterset"] = true.into();
-            }
-            return Ok(true);
-        };
-        let found = find(&target, serde_json::from_value(backend["port"].clone()).unwrap_or(0));
+        let port = serde_json::from_value(backend["port"].clone()).unwrap_or(0);
+        let found = self.find_port.map(|find| find(&target, port));
+        if self.marks_imports && kind == "ServiceImport" {
+            backend["clusterset"] = true.into();
+        }
+        let Some(found) = found else { return Ok(true) };
         match found.clone() {
             Ok(port) => backend["port"] = port.into(),
             Err(why) => _ = problem.get_or_insert(ObjectRejection::new("backend-not-found", why)),

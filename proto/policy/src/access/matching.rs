@@ -38,6 +38,7 @@ pub(super) fn rule(
 ) -> Tristate {
     let from = || match caller.0.address {
         Some(ip) => match_unauthenticated(rule, ip).into(),
+        None if caller.0.is_proxied => match_proxied(rule, caller),
         None => any_of(rule.from.as_deref(), |entry| match_caller(entry, rule.action, caller)),
     };
     let to = || any_of(rule.to.as_deref(), |entry| match_operation(entry, operation));
@@ -84,6 +85,21 @@ fn match_unauthenticated(rule: &AccessRule, ip: IpAddr) -> bool {
     rule.from.as_deref().map_or(denies, |entries| entries.iter().any(is_match))
 }
 
+/// Whether the callers of `rule` include an unknown pod in the cluster of the proxy `caller`.
+fn match_proxied(rule: &AccessRule, caller: CallerWithCluster<'_>) -> Tristate {
+    let entries = rule.from.as_deref();
+    if rule.action == AccessAction::Deny {
+        return any_of(entries, |entry| match_cluster(entry, rule.action, caller));
+    }
+    let names_proxy = |entry: &&CallerMatch| {
+        let account = entry.service_account().map(ToString::to_string);
+        let name = account.or(entry.spiffe_id().map(ToString::to_string));
+        name.is_some_and(|name| !name.ends_with('*'))
+    };
+    let named = entries.unwrap_or_default().iter().filter(names_proxy);
+    Tristate::any(named.map(|entry| match_caller(entry, rule.action, caller)))
+}
+
 fn match_caller(
     entry: &CallerMatch,
     action: AccessAction,
@@ -99,16 +115,25 @@ fn match_caller(
     let named = |pattern: Option<&NamePattern>, name: Option<&str>| {
         pattern.is_none_or(|pattern| name.is_some_and(|name| pattern.matches(name)))
     };
-    let domain = caller.id.trust_domain().as_str();
     let certain = entry.cidr().is_none()
         && entry.spiffe_id().is_none_or(|id| id.matches(&caller.id))
-        && entry.trust_domain().is_none_or(|pattern| pattern.matches(domain))
         && named(entry.namespace(), namespace);
     let account = match (entry.service_account(), account) {
         (None, _) => Tristate::Yes,
         (Some(_), None) => Tristate::No,
         (Some(pattern), Some(label)) => pattern.matches(label).map_or(Tristate::Maybe, Into::into),
     };
+    match_cluster(entry, action, (caller, cluster)).min(account).min(certain.into())
+}
+
+/// Matches the fields of `entry` that are about the caller's cluster.
+fn match_cluster(
+    entry: &CallerMatch,
+    action: AccessAction,
+    (caller, cluster): CallerWithCluster<'_>,
+) -> Tristate {
+    let domain = caller.id.trust_domain().as_str();
+    let has_domain = entry.trust_domain().is_none_or(|pattern| pattern.matches(domain));
     let labels = entry.cluster_selector().map_or(Tristate::Yes, |selector| {
         cluster.is_selected(action, selector).map_or(Tristate::Maybe, Into::into)
     });
@@ -117,7 +142,7 @@ fn match_caller(
         (Some(_), None) => Tristate::Maybe,
         (Some(pattern), Some(cluster)) => pattern.matches(cluster.as_str()).into(),
     };
-    cluster.min(labels).min(account).min(certain.into())
+    cluster.min(labels).min(has_domain.into())
 }
 
 fn match_operation(entry: &OperationMatch, operation: &Operation<'_>) -> Tristate {

@@ -38,6 +38,34 @@ fn refused(policy: &InboundPolicy, peer: &str, name: &str, port: PortKey) -> Opt
 }
 
 #[test]
+fn a_shared_proxy_gets_no_further_than_the_pods_behind_it() {
+    use serde_json::json;
+    let is_allowed = |defaults, rules: &serde_json::Value| {
+        let name = service("pay.shop");
+        let document = json!({ "service": "pay.shop", "rules": rules });
+        let access: Arc<AccessPolicy> = serde_json::from_value(document).unwrap();
+        let named = [(&"a.shop".parse().unwrap(), &access)];
+        let rules = AccessRules::for_service(&name, named, Arc::default());
+        let policy = InboundPolicy { access: [(name, rules)].into(), defaults, ..policy() };
+        let proxy = "spiffe://phx.mesh/ns/causeway-system/sa/mesh-causeway-proxy";
+        refused(&policy, proxy, "pay.shop", PortKey::tcp(80)).is_none()
+    };
+    let rule = |action, from| json!({ "action": action, "from": [from] });
+    let by_name = rule("allow", json!({ "serviceAccount": "mesh-causeway-proxy" }));
+    for (rules, expected) in [
+        (json!([{ "action": "allow" }]), false),
+        (json!([rule("allow", json!({ "namespace": "*", "serviceAccount": "*" }))]), false),
+        (json!([by_name]), true),
+        (json!([by_name, rule("deny", json!({ "namespace": "bank" }))]), false),
+        (json!([by_name, rule("deny", json!({ "cidr": "10.0.0.0/8" }))]), false),
+        (json!([by_name, rule("deny", json!({ "trustDomain": "lhr.mesh" }))]), true),
+    ] {
+        assert!(is_allowed(Defaults::V0_2, &rules), "{rules}");
+        assert_eq!(is_allowed(Defaults::V0_3, &rules), expected, "{rules}");
+    }
+}
+
+#[test]
 fn decisions_depend_on_client_service_and_port() {
     let own = "spiffe://iad.mesh";
     let phx = "spiffe://phx.mesh";

@@ -56,7 +56,10 @@ fn egress_rules() -> impl Strategy<Value = Vec<(&'static str, bool)>> {
 }
 
 fn egress_policy(tier: &str, rules: &[(&str, bool)]) -> EgressPolicy {
-    let rule = |(host, has_exit): &(&str, bool)| json!({ "hosts": [host], "via": has_exit.then(|| format!("exit.{tier}")) });
+    let rule = |(host, has_exit): &(&str, bool)| {
+        let exit = has_exit.then(|| format!("exit.{tier}"));
+        json!({ "hosts": [host], "via": exit })
+    };
     let allow: Value = rules.iter().map(rule).collect();
     serde_json::from_value(json!({ "tier": tier, "allNamespaces": true, "allow": allow })).unwrap()
 }
@@ -74,13 +77,16 @@ proptest! {
             let exclude = if *is_selected { "bank" } else { "sh*" };
             let namespaces = json!({ "include": ["*"], "exclude": [exclude] });
             let rules = documents(rules, "pass");
-            all.push(json!({ "service": "*.*", "tier": "platform", "namespaces": namespaces, "rules": rules }));
+            all.push(json!({
+                "service": "*.*", "tier": "platform", "namespaces": namespaces, "rules": rules
+            }));
         }
         let caller = match from {
             Some(namespace) => caller(&format!("spiffe://iad.mesh/ns/{namespace}/sa/web")),
             None => Caller::unauthenticated([10, 0, 0, 1].into()),
         };
-        let is_denied = platform.iter().any(|(rules, applies)| *applies && denies(rules, from, port));
+        let is_denied =
+            platform.iter().any(|(rules, applies)| *applies && denies(rules, from, port));
         let ask = Ask { caller, port: PortKey::tcp(port), ..Ask::new() };
         let allowed = |policies: &[Value]| {
             let rules = rules_of("pay.shop", policies);

@@ -23,6 +23,8 @@ pub(super) struct RepairProgress {
     before: Option<BTreeSet<String>>,
     /// The number of pods that the owner had then.
     pub(super) replicas: usize,
+    /// The pod that was last reported as the only ready one.
+    pub(super) kept: Option<String>,
     failures: usize,
     /// When the last eviction turned out to have failed.
     failed_at: Option<Instant>,
@@ -62,6 +64,11 @@ pub(super) fn live_count(replicas: &[Pod]) -> usize {
         .iter()
         .filter(|pod| pod.metadata.deletion_timestamp.is_none() && !has_ended(pod))
         .count()
+}
+
+/// Whether evicting `pod` would leave none of `replicas` to serve.
+pub(super) fn is_only_available(pod: &Pod, replicas: &[Pod]) -> bool {
+    is_available(pod) && replicas.iter().filter(|one| is_available(one)).count() == 1
 }
 
 /// The `missed` pods to evict now, given all `replicas` of their owner: those that have not

@@ -84,6 +84,16 @@ fn running_pods_are_replaced_one_at_a_time() {
 }
 
 #[test]
+fn only_the_last_ready_replica_is_needed() {
+    let is_needed = |own, other| {
+        let replicas = [pod("a", 5, "Running", own), pod("b", 5, "Running", other)];
+        super::pacing::is_only_available(&replicas[0], &replicas)
+    };
+    assert!(is_needed("True", "False"));
+    assert!(!is_needed("True", "True") && !is_needed("False", "True"));
+}
+
+#[test]
 fn evictions_stop_if_replacements_get_no_sidecar() {
     let evictions = |is_webhook_broken: bool| {
         let mut progress = RepairProgress::default();
