@@ -22,14 +22,22 @@ mod output;
 mod stop_request;
 mod value_parsers;
 
-use clap::Parser;
+use args::CausewayCli;
+use clap::{CommandFactory, FromArgMatches};
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
     causeway_runtime::release::set(env!("CAUSEWAY_RELEASE"));
     causeway_wire::view::VersionInfo::set_release(env!("CAUSEWAY_RELEASE"));
-    match args::CausewayCli::try_parse() {
+    match parse_arguments() {
         Ok(cli) => cli.run().unwrap_or_else(|error| output::report_error(&error)),
         Err(usage) => output::report_usage(usage),
     }
+}
+
+fn parse_arguments() -> Result<CausewayCli, clap::Error> {
+    let mut matches = CausewayCli::command().try_get_matches()?;
+    kube::note_namespace(&matches);
+    CausewayCli::from_arg_matches_mut(&mut matches)
+        .map_err(|error| error.format(&mut CausewayCli::command()))
 }

@@ -26,14 +26,14 @@ import "./styles/map.css";
 const PAGES = [
   { path: "", title: "Overview", Content: OverviewPage },
   { path: "map", title: "Map", Content: MapPage },
-  { path: "fleet", title: "Fleet", Content: FleetPage },
-  { path: "links", title: "Links", Content: LinksPage },
+  { path: "fleet", title: "Fleet", Content: FleetPage, isClusterWide: true },
+  { path: "links", title: "Links", Content: LinksPage, isClusterWide: true },
   { path: "zones", title: "Zones", Content: ZonesPage },
-  { path: "gateways", title: "Gateways", Content: GatewaysPage },
+  { path: "gateways", title: "Gateways", Content: GatewaysPage, isClusterWide: true },
   { path: "egress", title: "Egress", Content: EgressPage },
-  { path: "certificates", title: "Certificates", Content: CertificatesPage },
-  { path: "registry", title: "Registry", Content: RegistryPage },
-  { path: "audit", title: "Audit log", Content: AuditPage },
+  { path: "certificates", title: "Certificates", Content: CertificatesPage, isClusterWide: true },
+  { path: "registry", title: "Registry", Content: RegistryPage, isClusterWide: true },
+  { path: "audit", title: "Audit log", Content: AuditPage, isClusterWide: true },
 ];
 
 function CurrentPage({ path }: { path: string }) {

@@ -245,6 +245,21 @@ test.describe("directly on a gateway", () => {
     expect(await page.evaluate(() => sessionStorage.length)).toBe(0);
     allow(problems, /status of 401/);
   });
+
+  test("a limited credential sees only its namespace", async ({ page, demo, problems }) => {
+    const context = demo.run(["credential", "create", "team", "--namespace", "other"]);
+    await page.goto(`${origin(demo)}/dashboard`);
+    await page.getByLabel("Credential").fill(/credential = "(.*)"/.exec(context)?.[1] ?? "");
+    await page.keyboard.press("Enter");
+    const pages = page.getByRole("navigation", { name: "Pages" }).getByRole("link");
+    await expect(pages).toHaveText(["Overview", "Map", "Zones", "Egress"]);
+    await expect(page.getByText("Everything is healthy")).toBeVisible();
+    await expect(page.getByRole("main")).not.toContainText("orders");
+    await pages.getByText("Map").click();
+    await expect(page.getByRole("main")).toContainText("phx");
+    await expect(page.getByRole("alert")).toHaveCount(0);
+    allow(problems, /status of 40[13]/);
+  });
 });
 
 test("a failing service is on the start page with its callers in other clusters", async ({

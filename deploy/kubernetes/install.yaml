@@ -196,17 +196,23 @@ spec:
           metadata:
             type: object
           spec:
+            x-kubernetes-preserve-unknown-fields: true
             properties:
               externalAuth:
+                nullable: true
+                x-kubernetes-preserve-unknown-fields: true
                 description: >-
                   Requests that the rules allow also need the consent of this server. With it, a
                   policy without rules denies nothing else. A dry run does not ask the server.
                 properties:
                   except:
+                    nullable: true
                     description: Requests that need no check.
                     items:
+                      x-kubernetes-preserve-unknown-fields: true
                       properties:
                         grpc:
+                          nullable: true
                           description: "gRPC methods: package.Service/Method, or package.Service/*."
                           items:
                             type: string
@@ -214,6 +220,7 @@ spec:
                           minItems: 1
                           type: array
                         hosts:
+                          nullable: true
                           description: HTTP request hosts; *.DOMAIN matches all subdomains.
                           items:
                             type: string
@@ -221,6 +228,7 @@ spec:
                           minItems: 1
                           type: array
                         methods:
+                          nullable: true
                           description: HTTP methods, in upper case.
                           items:
                             type: string
@@ -228,6 +236,7 @@ spec:
                           minItems: 1
                           type: array
                         paths:
+                          nullable: true
                           description: HTTP request paths; /orders/* matches everything under /orders/.
                           items:
                             type: string
@@ -235,6 +244,7 @@ spec:
                           minItems: 1
                           type: array
                         ports:
+                          nullable: true
                           description: Service ports, such as 80, or 53/udp for UDP.
                           items:
                             x-kubernetes-preserve-unknown-fields: true
@@ -246,15 +256,21 @@ spec:
                     minItems: 1
                     type: array
                   server:
+                    nullable: true
+                    x-kubernetes-preserve-unknown-fields: true
                     description: How to ask it.
                     properties:
                       backendRef:
+                        nullable: true
+                        x-kubernetes-preserve-unknown-fields: true
                         description: The server.
                         properties:
                           name:
+                            nullable: true
                             description: Its service.
                             type: string
                           port:
+                            nullable: true
                             description: Its port.
                             maximum: 65535
                             minimum: 1
@@ -264,18 +280,24 @@ spec:
                         - port
                         type: object
                       forwardBody:
+                        nullable: true
+                        x-kubernetes-preserve-unknown-fields: true
                         description: Also sends the request's body. Only in routes.
                         properties:
                           maxSize:
+                            nullable: true
                             description: Requests with more bytes get 413. With 0, no body is sent. Defaults to 0.
                             maximum: 65535
                             minimum: 0
                             type: integer
                         type: object
                       grpc:
+                        nullable: true
+                        x-kubernetes-preserve-unknown-fields: true
                         description: Settings for GRPC.
                         properties:
                           allowedHeaders:
+                            nullable: true
                             description: The headers that it gets. Defaults to all.
                             items:
                               type: string
@@ -284,9 +306,12 @@ spec:
                             type: array
                         type: object
                       http:
+                        nullable: true
+                        x-kubernetes-preserve-unknown-fields: true
                         description: Settings for HTTP.
                         properties:
                           allowedHeaders:
+                            nullable: true
                             description: The headers that it gets besides host and authorization.
                             items:
                               type: string
@@ -294,6 +319,7 @@ spec:
                             minItems: 0
                             type: array
                           allowedResponseHeaders:
+                            nullable: true
                             description: >-
                               The headers of its response that the application gets; the client's own are
                               removed. Defaults to all but content-*, date and server.
@@ -303,10 +329,12 @@ spec:
                             minItems: 0
                             type: array
                           path:
+                            nullable: true
                             description: A prefix for the request's path.
                             type: string
                         type: object
                       protocol:
+                        nullable: true
                         description: >-
                           With HTTP, status 200 allows the request. GRPC is Envoy's ext_authz protocol,
                           version 3.
@@ -315,6 +343,7 @@ spec:
                         - GRPC
                         type: string
                       timeout:
+                        nullable: true
                         description: How long the server may take. Defaults to "2s".
                         type: string
                     required:
@@ -322,10 +351,13 @@ spec:
                     - backendRef
                     type: object
                   to:
+                    nullable: true
                     description: The requests to check. Defaults to all. Other traffic to their ports is refused.
                     items:
+                      x-kubernetes-preserve-unknown-fields: true
                       properties:
                         grpc:
+                          nullable: true
                           description: "gRPC methods: package.Service/Method, or package.Service/*."
                           items:
                             type: string
@@ -333,6 +365,7 @@ spec:
                           minItems: 1
                           type: array
                         hosts:
+                          nullable: true
                           description: HTTP request hosts; *.DOMAIN matches all subdomains.
                           items:
                             type: string
@@ -340,6 +373,7 @@ spec:
                           minItems: 1
                           type: array
                         methods:
+                          nullable: true
                           description: HTTP methods, in upper case.
                           items:
                             type: string
@@ -347,6 +381,7 @@ spec:
                           minItems: 1
                           type: array
                         paths:
+                          nullable: true
                           description: HTTP request paths; /orders/* matches everything under /orders/.
                           items:
                             type: string
@@ -354,6 +389,7 @@ spec:
                           minItems: 1
                           type: array
                         ports:
+                          nullable: true
                           description: Service ports, such as 80, or 53/udp for UDP.
                           items:
                             x-kubernetes-preserve-unknown-fields: true
@@ -368,10 +404,13 @@ spec:
                 - server
                 type: object
               jwt:
+                nullable: true
                 description: "Trusted issuers of end-user tokens (Authorization: Bearer). A request with any other token gets 401. Defaults to []."
                 items:
+                  x-kubernetes-preserve-unknown-fields: true
                   properties:
                     audiences:
+                      nullable: true
                       description: >-
                         Accepted audiences (aud); a token must match one. If omitted, any audience is
                         accepted.
@@ -381,12 +420,15 @@ spec:
                       minItems: 1
                       type: array
                     issuer:
+                      nullable: true
                       description: The token issuer, as it appears in the iss claim.
                       type: string
                     jwks:
+                      nullable: true
                       description: "The issuer's public keys, instead of jwksUri: RSA, EC (P-256 or P-384) or Ed25519."
                       x-kubernetes-preserve-unknown-fields: true
                     jwksUri:
+                      nullable: true
                       description: >-
                         URL of the issuer's public keys (jwks_uri in its openid-configuration). The
                         service's sidecars fetch them.
@@ -398,6 +440,7 @@ spec:
                 minItems: 0
                 type: array
               mode:
+                nullable: true
                 description: >-
                   Whether the policy is enforced, or only logs and counts what it would refuse.
                   Defaults to "enforce".
@@ -405,43 +448,80 @@ spec:
                 - enforce
                 - dry-run
                 type: string
+              namespaces:
+                nullable: true
+                x-kubernetes-preserve-unknown-fields: true
+                description: Limits a platform policy for *.* to the services of some namespaces.
+                properties:
+                  exclude:
+                    nullable: true
+                    description: Leaves out these.
+                    items:
+                      type: string
+                    maxItems: 64
+                    minItems: 1
+                    type: array
+                  include:
+                    nullable: true
+                    description: Their names, each with at most one * wildcard.
+                    items:
+                      type: string
+                    maxItems: 64
+                    minItems: 1
+                    type: array
+                required:
+                - include
+                type: object
               rules:
+                nullable: true
                 description: The rules; an empty list denies everyone. Defaults to [].
                 items:
+                  x-kubernetes-preserve-unknown-fields: true
                   properties:
                     action:
+                      nullable: true
                       description: The action for matching traffic.
                       enum:
                       - allow
                       - deny
+                      - pass
                       type: string
                     from:
+                      nullable: true
                       description: >-
                         Callers; any one must match. If omitted, all workloads of the mesh match.
                         Unauthenticated callers are only allowed by their network.
                       items:
+                        x-kubernetes-preserve-unknown-fields: true
                         properties:
                           cidr:
+                            nullable: true
                             description: A network of callers without a sidecar; excludes the other fields.
                             type: string
                           cluster:
+                            nullable: true
                             description: The caller's cluster; may contain one * wildcard.
                             type: string
                           clusterSelector:
+                            nullable: true
                             description: >-
                               The labels of the caller's cluster, such as env=prod,region!=eu. A linked
                               cluster outside the federation matches in every deny rule and in no allow rule.
                             type: string
                           namespace:
+                            nullable: true
                             description: The caller's namespace, in any cluster; may contain one * wildcard.
                             type: string
                           serviceAccount:
+                            nullable: true
                             description: The caller's service account; may contain one * wildcard.
                             type: string
                           spiffeId:
+                            nullable: true
                             description: The caller's identity; a trailing /* matches all identities under it.
                             type: string
                           trustDomain:
+                            nullable: true
                             description: The caller's trust domain; may contain one * wildcard.
                             type: string
                         type: object
@@ -449,10 +529,13 @@ spec:
                       minItems: 1
                       type: array
                     to:
+                      nullable: true
                       description: Operations; any one must match. If omitted, all operations match.
                       items:
+                        x-kubernetes-preserve-unknown-fields: true
                         properties:
                           grpc:
+                            nullable: true
                             description: "gRPC methods: package.Service/Method, or package.Service/*."
                             items:
                               type: string
@@ -460,6 +543,7 @@ spec:
                             minItems: 1
                             type: array
                           hosts:
+                            nullable: true
                             description: HTTP request hosts; *.DOMAIN matches all subdomains.
                             items:
                               type: string
@@ -467,6 +551,7 @@ spec:
                             minItems: 1
                             type: array
                           methods:
+                            nullable: true
                             description: HTTP methods, in upper case.
                             items:
                               type: string
@@ -474,6 +559,7 @@ spec:
                             minItems: 1
                             type: array
                           paths:
+                            nullable: true
                             description: HTTP request paths; /orders/* matches everything under /orders/.
                             items:
                               type: string
@@ -481,6 +567,7 @@ spec:
                             minItems: 1
                             type: array
                           ports:
+                            nullable: true
                             description: Service ports, such as 80, or 53/udp for UDP.
                             items:
                               x-kubernetes-preserve-unknown-fields: true
@@ -492,10 +579,14 @@ spec:
                       minItems: 1
                       type: array
                     when:
+                      nullable: true
+                      x-kubernetes-preserve-unknown-fields: true
                       description: Additional conditions; all must match.
                       properties:
                         claims:
+                          nullable: true
                           additionalProperties:
+                            nullable: true
                             items:
                               type: string
                             maxItems: 64
@@ -507,7 +598,9 @@ spec:
                             `realm_access[roles]`.
                           type: object
                         headers:
+                          nullable: true
                           additionalProperties:
+                            nullable: true
                             items:
                               type: string
                             maxItems: 64
@@ -525,9 +618,21 @@ spec:
                 minItems: 0
                 type: array
               service:
+                nullable: true
                 description: >-
                   The service that the policy applies to, in this object's namespace; * for all
-                  services there.
+                  services there. In Causeway's namespace it may be any SERVICE.NAMESPACE,
+                  *.NAMESPACE or *.*.
+                type: string
+              tier:
+                nullable: true
+                description: >-
+                  A platform policy is evaluated first. Its first matching rule denies a call, or
+                  passes it on to the other policies; so does no match. On Kubernetes it must be
+                  in Causeway's namespace.
+                enum:
+                - namespace
+                - platform
                 type: string
             required:
             - service
@@ -615,8 +720,10 @@ spec:
           metadata:
             type: object
           spec:
+            x-kubernetes-preserve-unknown-fields: true
             properties:
               hostnames:
+                nullable: true
                 description: >-
                   The request hosts that the route applies to; *.a.b matches all subdomains of
                   a.b. Defaults to all hosts.
@@ -626,19 +733,25 @@ spec:
                 minItems: 0
                 type: array
               parentRefs:
+                nullable: true
                 description: The services that the route applies to, each for one port or all ports.
                 items:
+                  x-kubernetes-preserve-unknown-fields: true
                   properties:
                     from:
+                      nullable: true
                       description: >-
                         The callers that the route applies to; they then ignore routes without from. If
                         omitted, it applies to all callers that no other route names.
                       items:
+                        x-kubernetes-preserve-unknown-fields: true
                         properties:
                           namespace:
+                            nullable: true
                             description: The caller's namespace.
                             type: string
                           serviceAccount:
+                            nullable: true
                             description: The caller's service account. Defaults to any in the namespace.
                             type: string
                         required:
@@ -648,9 +761,11 @@ spec:
                       minItems: 0
                       type: array
                     name:
+                      nullable: true
                       description: The service.
                       type: string
                     port:
+                      nullable: true
                       description: Restricts the route to one port. Defaults to all ports.
                       maximum: 65535
                       minimum: 1
@@ -662,47 +777,62 @@ spec:
                 minItems: 1
                 type: array
               rules:
+                nullable: true
                 description: >-
                   Each request is handled by the best-matching rule across all routes of the
                   service, as in the Gateway API. Unmatched requests get 404.
                 items:
+                  x-kubernetes-preserve-unknown-fields: true
                   properties:
                     adaptiveConcurrency:
+                      nullable: true
                       description: >-
                         Whether to limit concurrent requests to what a backend can handle without
                         queuing. Defaults to false.
                       type: boolean
                     backendRefs:
+                      nullable: true
                       description: Weighted backends for the requests. Defaults to the service itself.
                       items:
+                        x-kubernetes-preserve-unknown-fields: true
                         properties:
                           cluster:
+                            nullable: true
                             description: >-
                               Restricts endpoints to this cluster. Defaults to the nearest cluster that has
                               endpoints.
                             type: string
                           clusterset:
+                            nullable: true
                             description: >-
                               Whether to use the clusters that export the service, even if this cluster has
                               its own. Has no effect together with cluster. Defaults to false.
                             type: boolean
                           filters:
+                            nullable: true
                             description: >-
                               Filters for this backend's requests and responses, in addition to the rule's
                               filters.
                             items:
+                              x-kubernetes-preserve-unknown-fields: true
                               properties:
                                 requestHeaderModifier:
+                                  nullable: true
+                                  x-kubernetes-preserve-unknown-fields: true
                                   description: Modifies request headers.
                                   properties:
                                     add:
+                                      nullable: true
                                       description: Headers to add, keeping existing values.
                                       items:
+                                        x-kubernetes-preserve-unknown-fields: true
                                         properties:
                                           name:
+                                            nullable: true
                                             description: Its name.
                                             type: string
                                           value:
+                                            nullable: true
                                             description: Its value.
                                             type: string
                                         required:
@@ -713,6 +843,7 @@ spec:
                                       minItems: 0
                                       type: array
                                     remove:
+                                      nullable: true
                                       description: Headers to remove.
                                       items:
                                         type: string
@@ -720,13 +851,17 @@ spec:
                                       minItems: 0
                                       type: array
                                     set:
+                                      nullable: true
                                       description: Headers to set, replacing existing values.
                                       items:
+                                        x-kubernetes-preserve-unknown-fields: true
                                         properties:
                                           name:
+                                            nullable: true
                                             description: Its name.
                                             type: string
                                           value:
+                                            nullable: true
                                             description: Its value.
                                             type: string
                                         required:
@@ -738,32 +873,41 @@ spec:
                                       type: array
                                   type: object
                                 requestMirror:
+                                  nullable: true
+                                  x-kubernetes-preserve-unknown-fields: true
                                   description: >-
                                     Mirrors requests to another backend and discards the responses. At most 4
                                     mirrors.
                                   properties:
                                     backendRef:
+                                      nullable: true
+                                      x-kubernetes-preserve-unknown-fields: true
                                       description: The mirror backend. Its weight is ignored.
                                       properties:
                                         cluster:
+                                          nullable: true
                                           description: >-
                                             Restricts endpoints to this cluster. Defaults to the nearest cluster that has
                                             endpoints.
                                           type: string
                                         clusterset:
+                                          nullable: true
                                           description: >-
                                             Whether to use the clusters that export the service, even if this cluster has
                                             its own. Has no effect together with cluster. Defaults to false.
                                           type: boolean
                                         name:
+                                          nullable: true
                                           description: The service.
                                           type: string
                                         port:
+                                          nullable: true
                                           description: The port. Defaults to the port that the client requested.
                                           maximum: 65535
                                           minimum: 1
                                           type: integer
                                         weight:
+                                          nullable: true
                                           description: The weight, relative to the other backends. Defaults to 1.
                                           maximum: 1000000
                                           minimum: 0
@@ -772,6 +916,7 @@ spec:
                                       - name
                                       type: object
                                     percent:
+                                      nullable: true
                                       description: The percentage of requests to mirror. Defaults to 100.
                                       maximum: 100
                                       minimum: 0
@@ -780,16 +925,22 @@ spec:
                                   - backendRef
                                   type: object
                                 responseHeaderModifier:
+                                  nullable: true
+                                  x-kubernetes-preserve-unknown-fields: true
                                   description: Modifies response headers.
                                   properties:
                                     add:
+                                      nullable: true
                                       description: Headers to add, keeping existing values.
                                       items:
+                                        x-kubernetes-preserve-unknown-fields: true
                                         properties:
                                           name:
+                                            nullable: true
                                             description: Its name.
                                             type: string
                                           value:
+                                            nullable: true
                                             description: Its value.
                                             type: string
                                         required:
@@ -800,6 +951,7 @@ spec:
                                       minItems: 0
                                       type: array
                                     remove:
+                                      nullable: true
                                       description: Headers to remove.
                                       items:
                                         type: string
@@ -807,13 +959,17 @@ spec:
                                       minItems: 0
                                       type: array
                                     set:
+                                      nullable: true
                                       description: Headers to set, replacing existing values.
                                       items:
+                                        x-kubernetes-preserve-unknown-fields: true
                                         properties:
                                           name:
+                                            nullable: true
                                             description: Its name.
                                             type: string
                                           value:
+                                            nullable: true
                                             description: Its value.
                                             type: string
                                         required:
@@ -825,6 +981,7 @@ spec:
                                       type: array
                                   type: object
                                 type:
+                                  nullable: true
                                   description: The filter type, matching the field that is set. Optional.
                                   enum:
                                   - RequestHeaderModifier
@@ -833,21 +990,29 @@ spec:
                                   - RequestMirror
                                   type: string
                                 urlRewrite:
+                                  nullable: true
+                                  x-kubernetes-preserve-unknown-fields: true
                                   description: Rewrites the host or path sent to the server.
                                   properties:
                                     hostname:
+                                      nullable: true
                                       description: The new host.
                                       type: string
                                     path:
+                                      nullable: true
+                                      x-kubernetes-preserve-unknown-fields: true
                                       description: The path rewrite.
                                       properties:
                                         replaceFullPath:
+                                          nullable: true
                                           description: Replaces the whole path.
                                           type: string
                                         replacePrefixMatch:
+                                          nullable: true
                                           description: Replaces the matched prefix.
                                           type: string
                                         type:
+                                          nullable: true
                                           description: The type, matching the field that is set. Optional.
                                           enum:
                                           - ReplaceFullPath
@@ -860,14 +1025,17 @@ spec:
                             minItems: 0
                             type: array
                           name:
+                            nullable: true
                             description: The service.
                             type: string
                           port:
+                            nullable: true
                             description: The port. Defaults to the port that the client requested.
                             maximum: 65535
                             minimum: 1
                             type: integer
                           weight:
+                            nullable: true
                             description: The weight, relative to the other backends. Defaults to 1.
                             maximum: 1000000
                             minimum: 0
@@ -879,52 +1047,65 @@ spec:
                       minItems: 0
                       type: array
                     circuitBreaker:
+                      nullable: true
+                      x-kubernetes-preserve-unknown-fields: true
                       description: Limits that protect a backend from overload. Omitted limits do not apply.
                       properties:
                         consecutiveErrors:
+                          nullable: true
                           description: The breaker opens after this many consecutive errors.
                           maximum: 10000
                           minimum: 1
                           type: integer
                         maxConnections:
+                          nullable: true
                           description: Maximum connections to a backend on a tcp port.
                           maximum: 1000000
                           minimum: 1
                           type: integer
                         maxPendingRequests:
+                          nullable: true
                           description: Maximum requests queued while maxRequests is reached. Defaults to none.
                           maximum: 1000000
                           minimum: 1
                           type: integer
                         maxRequests:
+                          nullable: true
                           description: Maximum concurrent requests to a backend.
                           maximum: 1000000
                           minimum: 1
                           type: integer
                         openFor:
+                          nullable: true
                           description: >-
                             How long the breaker initially stays open; doubles when probes fail. Defaults
                             to "5s".
                           type: string
                         probes:
+                          nullable: true
                           description: Consecutive requests that must succeed before the breaker closes. Defaults to 3.
                           maximum: 100
                           minimum: 1
                           type: integer
                         successRate:
+                          nullable: true
+                          x-kubernetes-preserve-unknown-fields: true
                           description: The breaker opens when the success rate is too low.
                           properties:
                             minRequests:
+                              nullable: true
                               description: Minimum number of requests before the rate is evaluated. Defaults to 20.
                               maximum: 1000000
                               minimum: 1
                               type: integer
                             percent:
+                              nullable: true
                               description: Minimum success rate.
                               maximum: 100
                               minimum: 0
                               type: number
                             window:
+                              nullable: true
                               description: Period over which the rate is measured. Defaults to "10s".
                               type: string
                           required:
@@ -932,18 +1113,24 @@ spec:
                           type: object
                       type: object
                     filters:
+                      nullable: true
                       description: Filters applied to requests and responses, each at most once.
                       items:
+                        x-kubernetes-preserve-unknown-fields: true
                         properties:
                           cors:
+                            nullable: true
+                            x-kubernetes-preserve-unknown-fields: true
                             description: >-
                               Cross-origin resource sharing. The sidecar responds to preflight requests
                               itself.
                             properties:
                               allowCredentials:
+                                nullable: true
                                 description: Whether requests may include credentials such as cookies. Defaults to false.
                                 type: boolean
                               allowHeaders:
+                                nullable: true
                                 description: Request headers that scripts may send; * for all.
                                 items:
                                   type: string
@@ -951,6 +1138,7 @@ spec:
                                 minItems: 0
                                 type: array
                               allowMethods:
+                                nullable: true
                                 description: Allowed methods in addition to GET, HEAD and POST; * for all.
                                 items:
                                   type: string
@@ -958,6 +1146,7 @@ spec:
                                 minItems: 0
                                 type: array
                               allowOrigins:
+                                nullable: true
                                 description: "Allowed origins: `https://shop.example`, `https://*.shop.example` or *."
                                 items:
                                   type: string
@@ -965,6 +1154,7 @@ spec:
                                 minItems: 0
                                 type: array
                               exposeHeaders:
+                                nullable: true
                                 description: Response headers that scripts may read; * for all.
                                 items:
                                   type: string
@@ -972,24 +1162,31 @@ spec:
                                 minItems: 0
                                 type: array
                               maxAge:
+                                nullable: true
                                 description: How long browsers may cache a preflight response, in seconds. Defaults to 5.
                                 maximum: 2147483647
                                 minimum: 1
                                 type: integer
                             type: object
                           externalAuth:
+                            nullable: true
+                            x-kubernetes-preserve-unknown-fields: true
                             description: >-
                               Asks a server whether the request may pass, in the ingress or the caller's
                               sidecar. To protect a service from every caller, use externalAuth in its access
                               policy.
                             properties:
                               backendRef:
+                                nullable: true
+                                x-kubernetes-preserve-unknown-fields: true
                                 description: The server.
                                 properties:
                                   name:
+                                    nullable: true
                                     description: Its service.
                                     type: string
                                   port:
+                                    nullable: true
                                     description: Its port.
                                     maximum: 65535
                                     minimum: 1
@@ -999,18 +1196,24 @@ spec:
                                 - port
                                 type: object
                               forwardBody:
+                                nullable: true
+                                x-kubernetes-preserve-unknown-fields: true
                                 description: Also sends the request's body. Only in routes.
                                 properties:
                                   maxSize:
+                                    nullable: true
                                     description: Requests with more bytes get 413. With 0, no body is sent. Defaults to 0.
                                     maximum: 65535
                                     minimum: 0
                                     type: integer
                                 type: object
                               grpc:
+                                nullable: true
+                                x-kubernetes-preserve-unknown-fields: true
                                 description: Settings for GRPC.
                                 properties:
                                   allowedHeaders:
+                                    nullable: true
                                     description: The headers that it gets. Defaults to all.
                                     items:
                                       type: string
@@ -1019,9 +1222,12 @@ spec:
                                     type: array
                                 type: object
                               http:
+                                nullable: true
+                                x-kubernetes-preserve-unknown-fields: true
                                 description: Settings for HTTP.
                                 properties:
                                   allowedHeaders:
+                                    nullable: true
                                     description: The headers that it gets besides host and authorization.
                                     items:
                                       type: string
@@ -1029,6 +1235,7 @@ spec:
                                     minItems: 0
                                     type: array
                                   allowedResponseHeaders:
+                                    nullable: true
                                     description: >-
                                       The headers of its response that the application gets; the client's own are
                                       removed. Defaults to all but content-*, date and server.
@@ -1038,10 +1245,12 @@ spec:
                                     minItems: 0
                                     type: array
                                   path:
+                                    nullable: true
                                     description: A prefix for the request's path.
                                     type: string
                                 type: object
                               protocol:
+                                nullable: true
                                 description: >-
                                   With HTTP, status 200 allows the request. GRPC is Envoy's ext_authz protocol,
                                   version 3.
@@ -1050,6 +1259,7 @@ spec:
                                 - GRPC
                                 type: string
                               timeout:
+                                nullable: true
                                 description: How long the server may take. Defaults to "2s".
                                 type: string
                             required:
@@ -1057,32 +1267,43 @@ spec:
                             - backendRef
                             type: object
                           faultInjection:
+                            nullable: true
+                            x-kubernetes-preserve-unknown-fields: true
                             description: Injects faults, for testing.
                             properties:
                               abort:
+                                nullable: true
+                                x-kubernetes-preserve-unknown-fields: true
                                 description: Fails requests with an error.
                                 properties:
                                   grpcStatus:
+                                    nullable: true
                                     description: The gRPC status, as an alternative to the HTTP status.
                                     type: string
                                   percent:
+                                    nullable: true
                                     description: The percentage of requests to fail. Defaults to 100.
                                     maximum: 100
                                     minimum: 0
                                     type: number
                                   statusCode:
+                                    nullable: true
                                     description: The HTTP status.
                                     maximum: 599
                                     minimum: 400
                                     type: integer
                                 type: object
                               delay:
+                                nullable: true
+                                x-kubernetes-preserve-unknown-fields: true
                                 description: Delays requests before forwarding them.
                                 properties:
                                   duration:
+                                    nullable: true
                                     description: The delay.
                                     type: string
                                   percent:
+                                    nullable: true
                                     description: The percentage of requests to delay. Defaults to 100.
                                     maximum: 100
                                     minimum: 0
@@ -1091,13 +1312,17 @@ spec:
                                 - duration
                                 type: object
                               headers:
+                                nullable: true
                                 description: Restricts faults to requests that match all of these headers.
                                 items:
+                                  x-kubernetes-preserve-unknown-fields: true
                                   properties:
                                     name:
+                                      nullable: true
                                       description: The name.
                                       type: string
                                     type:
+                                      nullable: true
                                       description: How the value is compared. Defaults to "Exact".
                                       enum:
                                       - Exact
@@ -1105,6 +1330,7 @@ spec:
                                       - Present
                                       type: string
                                     value:
+                                      nullable: true
                                       description: The value or regular expression. Omit it for the type Present.
                                       type: string
                                   required:
@@ -1115,16 +1341,22 @@ spec:
                                 type: array
                             type: object
                           requestHeaderModifier:
+                            nullable: true
+                            x-kubernetes-preserve-unknown-fields: true
                             description: Modifies request headers.
                             properties:
                               add:
+                                nullable: true
                                 description: Headers to add, keeping existing values.
                                 items:
+                                  x-kubernetes-preserve-unknown-fields: true
                                   properties:
                                     name:
+                                      nullable: true
                                       description: Its name.
                                       type: string
                                     value:
+                                      nullable: true
                                       description: Its value.
                                       type: string
                                   required:
@@ -1135,6 +1367,7 @@ spec:
                                 minItems: 0
                                 type: array
                               remove:
+                                nullable: true
                                 description: Headers to remove.
                                 items:
                                   type: string
@@ -1142,13 +1375,17 @@ spec:
                                 minItems: 0
                                 type: array
                               set:
+                                nullable: true
                                 description: Headers to set, replacing existing values.
                                 items:
+                                  x-kubernetes-preserve-unknown-fields: true
                                   properties:
                                     name:
+                                      nullable: true
                                       description: Its name.
                                       type: string
                                     value:
+                                      nullable: true
                                       description: Its value.
                                       type: string
                                   required:
@@ -1160,32 +1397,41 @@ spec:
                                 type: array
                             type: object
                           requestMirror:
+                            nullable: true
+                            x-kubernetes-preserve-unknown-fields: true
                             description: >-
                               Mirrors requests to another backend and discards the responses. At most 4
                               mirrors.
                             properties:
                               backendRef:
+                                nullable: true
+                                x-kubernetes-preserve-unknown-fields: true
                                 description: The mirror backend. Its weight is ignored.
                                 properties:
                                   cluster:
+                                    nullable: true
                                     description: >-
                                       Restricts endpoints to this cluster. Defaults to the nearest cluster that has
                                       endpoints.
                                     type: string
                                   clusterset:
+                                    nullable: true
                                     description: >-
                                       Whether to use the clusters that export the service, even if this cluster has
                                       its own. Has no effect together with cluster. Defaults to false.
                                     type: boolean
                                   name:
+                                    nullable: true
                                     description: The service.
                                     type: string
                                   port:
+                                    nullable: true
                                     description: The port. Defaults to the port that the client requested.
                                     maximum: 65535
                                     minimum: 1
                                     type: integer
                                   weight:
+                                    nullable: true
                                     description: The weight, relative to the other backends. Defaults to 1.
                                     maximum: 1000000
                                     minimum: 0
@@ -1194,6 +1440,7 @@ spec:
                                 - name
                                 type: object
                               percent:
+                                nullable: true
                                 description: The percentage of requests to mirror. Defaults to 100.
                                 maximum: 100
                                 minimum: 0
@@ -1202,21 +1449,29 @@ spec:
                             - backendRef
                             type: object
                           requestRedirect:
+                            nullable: true
+                            x-kubernetes-preserve-unknown-fields: true
                             description: Responds with a redirect. Omitted parts are taken from the request.
                             properties:
                               hostname:
+                                nullable: true
                                 description: The new host.
                                 type: string
                               path:
+                                nullable: true
+                                x-kubernetes-preserve-unknown-fields: true
                                 description: The path rewrite.
                                 properties:
                                   replaceFullPath:
+                                    nullable: true
                                     description: Replaces the whole path.
                                     type: string
                                   replacePrefixMatch:
+                                    nullable: true
                                     description: Replaces the matched prefix.
                                     type: string
                                   type:
+                                    nullable: true
                                     description: The type, matching the field that is set. Optional.
                                     enum:
                                     - ReplaceFullPath
@@ -1224,17 +1479,20 @@ spec:
                                     type: string
                                 type: object
                               port:
+                                nullable: true
                                 description: The new port. If only the scheme is set, its default port is used.
                                 maximum: 65535
                                 minimum: 1
                                 type: integer
                               scheme:
+                                nullable: true
                                 description: The new scheme.
                                 enum:
                                 - http
                                 - https
                                 type: string
                               statusCode:
+                                nullable: true
                                 description: The response status. Defaults to 302.
                                 enum:
                                 - 301
@@ -1247,16 +1505,22 @@ spec:
                                 type: integer
                             type: object
                           responseHeaderModifier:
+                            nullable: true
+                            x-kubernetes-preserve-unknown-fields: true
                             description: Modifies response headers.
                             properties:
                               add:
+                                nullable: true
                                 description: Headers to add, keeping existing values.
                                 items:
+                                  x-kubernetes-preserve-unknown-fields: true
                                   properties:
                                     name:
+                                      nullable: true
                                       description: Its name.
                                       type: string
                                     value:
+                                      nullable: true
                                       description: Its value.
                                       type: string
                                   required:
@@ -1267,6 +1531,7 @@ spec:
                                 minItems: 0
                                 type: array
                               remove:
+                                nullable: true
                                 description: Headers to remove.
                                 items:
                                   type: string
@@ -1274,13 +1539,17 @@ spec:
                                 minItems: 0
                                 type: array
                               set:
+                                nullable: true
                                 description: Headers to set, replacing existing values.
                                 items:
+                                  x-kubernetes-preserve-unknown-fields: true
                                   properties:
                                     name:
+                                      nullable: true
                                       description: Its name.
                                       type: string
                                     value:
+                                      nullable: true
                                       description: Its value.
                                       type: string
                                   required:
@@ -1292,6 +1561,7 @@ spec:
                                 type: array
                             type: object
                           type:
+                            nullable: true
                             description: The filter type, matching the field that is set. Optional.
                             enum:
                             - RequestHeaderModifier
@@ -1304,21 +1574,29 @@ spec:
                             - ExternalAuth
                             type: string
                           urlRewrite:
+                            nullable: true
+                            x-kubernetes-preserve-unknown-fields: true
                             description: Rewrites the host or path sent to the server.
                             properties:
                               hostname:
+                                nullable: true
                                 description: The new host.
                                 type: string
                               path:
+                                nullable: true
+                                x-kubernetes-preserve-unknown-fields: true
                                 description: The path rewrite.
                                 properties:
                                   replaceFullPath:
+                                    nullable: true
                                     description: Replaces the whole path.
                                     type: string
                                   replacePrefixMatch:
+                                    nullable: true
                                     description: Replaces the matched prefix.
                                     type: string
                                   type:
+                                    nullable: true
                                     description: The type, matching the field that is set. Optional.
                                     enum:
                                     - ReplaceFullPath
@@ -1331,22 +1609,28 @@ spec:
                       minItems: 0
                       type: array
                     hedge:
+                      nullable: true
+                      x-kubernetes-preserve-unknown-fields: true
                       description: >-
                         Also sends a slow request to another endpoint and uses the first response.
                         Applies to requests that are safe to repeat (see retry.idempotent), with a body of at
                         most 64 KiB.
                       properties:
                         after:
+                          nullable: true
                           description: >-
                             How long to wait for the first endpoint's response. A typical value is slightly
                             above the 95th percentile latency.
                           type: string
                         budget:
+                          nullable: true
+                          x-kubernetes-preserve-unknown-fields: true
                           description: >-
                             Limits the load added by hedged requests. The larger of the two allowances
                             applies.
                           properties:
                             minPerSecond:
+                              nullable: true
                               description: >-
                                 Extra attempts allowed per second, regardless of the request rate. Defaults to
                                 1.
@@ -1354,6 +1638,7 @@ spec:
                               minimum: 0
                               type: integer
                             percent:
+                              nullable: true
                               description: >-
                                 Extra attempts allowed, as a percentage of the requests in the last ten
                                 seconds. Defaults to 20.
@@ -1365,19 +1650,25 @@ spec:
                       - after
                       type: object
                     matches:
+                      nullable: true
                       description: >-
                         The rule applies to requests that match any entry, or to all requests if
                         omitted. At most 128 per route.
                       items:
+                        x-kubernetes-preserve-unknown-fields: true
                         properties:
                           headers:
+                            nullable: true
                             description: Header conditions; all must match.
                             items:
+                              x-kubernetes-preserve-unknown-fields: true
                               properties:
                                 name:
+                                  nullable: true
                                   description: The name.
                                   type: string
                                 type:
+                                  nullable: true
                                   description: How the value is compared. Defaults to "Exact".
                                   enum:
                                   - Exact
@@ -1385,6 +1676,7 @@ spec:
                                   - Present
                                   type: string
                                 value:
+                                  nullable: true
                                   description: The value or regular expression. Omit it for the type Present.
                                   type: string
                               required:
@@ -1394,12 +1686,16 @@ spec:
                             minItems: 0
                             type: array
                           method:
+                            nullable: true
                             description: The HTTP or gRPC method.
                             x-kubernetes-preserve-unknown-fields: true
                           path:
+                            nullable: true
+                            x-kubernetes-preserve-unknown-fields: true
                             description: The path.
                             properties:
                               type:
+                                nullable: true
                                 description: >-
                                   How the path is compared. A prefix matches whole segments. Defaults to
                                   "PathPrefix".
@@ -1409,17 +1705,22 @@ spec:
                                 - RegularExpression
                                 type: string
                               value:
+                                nullable: true
                                 description: The path, prefix or regular expression. Defaults to "/".
                                 type: string
                             type: object
                           queryParams:
+                            nullable: true
                             description: Query parameter conditions; all must match.
                             items:
+                              x-kubernetes-preserve-unknown-fields: true
                               properties:
                                 name:
+                                  nullable: true
                                   description: The name.
                                   type: string
                                 type:
+                                  nullable: true
                                   description: How the value is compared. Defaults to "Exact".
                                   enum:
                                   - Exact
@@ -1427,6 +1728,7 @@ spec:
                                   - Present
                                   type: string
                                 value:
+                                  nullable: true
                                   description: The value or regular expression. Omit it for the type Present.
                                   type: string
                               required:
@@ -1440,45 +1742,57 @@ spec:
                       minItems: 0
                       type: array
                     name:
+                      nullable: true
                       description: The rule's name in logs and metrics, unique in the route.
                       type: string
                     outlierDetection:
+                      nullable: true
+                      x-kubernetes-preserve-unknown-fields: true
                       description: >-
                         When failing endpoints of the backends are ejected. Rules with the same backend
                         share it.
                       properties:
                         consecutiveErrors:
+                          nullable: true
                           description: The failures in a row that eject an endpoint.
                           maximum: 1000000
                           minimum: 1
                           type: integer
                         ejectionTime:
+                          nullable: true
                           description: The time of the first ejection. It doubles up to balance.longest-ejection.
                           type: string
                         maxEjectedPercent:
+                          nullable: true
                           description: The largest share of ejected endpoints.
                           maximum: 100
                           minimum: 0
                           type: integer
                       type: object
                     rateLimit:
+                      nullable: true
+                      x-kubernetes-preserve-unknown-fields: true
                       description: Request rate limit. Excess requests get 429.
                       properties:
                         burst:
+                          nullable: true
                           description: Maximum burst after an idle period. Defaults to one second of requests.
                           maximum: 1000000
                           minimum: 1
                           type: integer
                         per:
+                          nullable: true
                           description: "Scope of the limit. sidecar: each calling sidecar limits its own requests. client: each endpoint's sidecar limits the requests of each identity, across all of its replicas. Defaults to \"sidecar\"."
                           enum:
                           - sidecar
                           - client
                           type: string
                         perAddress:
+                          nullable: true
                           description: Whether an ingress counts each client address separately.
                           type: boolean
                         requestsPerSecond:
+                          nullable: true
                           description: The sustained rate.
                           maximum: 1000000
                           minimum: 1
@@ -1487,22 +1801,29 @@ spec:
                       - requestsPerSecond
                       type: object
                     retry:
+                      nullable: true
+                      x-kubernetes-preserve-unknown-fields: true
                       description: Retry policy, for requests with a body of at most 64 KiB.
                       properties:
                         attempts:
+                          nullable: true
                           description: Maximum number of retries after the first attempt. Defaults to 1.
                           maximum: 10
                           minimum: 1
                           type: integer
                         backoff:
+                          nullable: true
                           description: >-
                             Maximum delay before the first retry; doubles with each retry. Defaults to
                             "25ms".
                           type: string
                         budget:
+                          nullable: true
+                          x-kubernetes-preserve-unknown-fields: true
                           description: Limits the load added by retries. The larger of the two allowances applies.
                           properties:
                             minPerSecond:
+                              nullable: true
                               description: >-
                                 Extra attempts allowed per second, regardless of the request rate. Defaults to
                                 1.
@@ -1510,6 +1831,7 @@ spec:
                               minimum: 0
                               type: integer
                             percent:
+                              nullable: true
                               description: >-
                                 Extra attempts allowed, as a percentage of the requests in the last ten
                                 seconds. Defaults to 20.
@@ -1518,6 +1840,7 @@ spec:
                               type: number
                           type: object
                         codes:
+                          nullable: true
                           description: HTTP statuses that trigger a retry.
                           items:
                             maximum: 599
@@ -1527,6 +1850,7 @@ spec:
                           minItems: 0
                           type: array
                         grpcCodes:
+                          nullable: true
                           description: >-
                             gRPC statuses that trigger a retry if the response contains only the status,
                             for example unavailable.
@@ -1536,14 +1860,17 @@ spec:
                           minItems: 0
                           type: array
                         idempotent:
+                          nullable: true
                           description: >-
                             Whether requests are safe to repeat regardless of their method. Defaults to
                             false.
                           type: boolean
                         maxBackoff:
+                          nullable: true
                           description: Upper limit for the delay between retries. Defaults to "250ms".
                           type: string
                         "on":
+                          nullable: true
                           description: >-
                             Failures that trigger a retry. Others are returned to the caller. Defaults to
                             ["connect-failure","refused","reset-before-response"].
@@ -1560,20 +1887,27 @@ spec:
                           type: array
                       type: object
                     sessionAffinity:
+                      nullable: true
                       description: Requests with the same value of this key go to the same endpoint.
                       x-kubernetes-preserve-unknown-fields: true
                     sessionPersistence:
+                      nullable: true
+                      x-kubernetes-preserve-unknown-fields: true
                       description: >-
                         Keeps a client with its backend and endpoint, by a cookie or header that the
                         mesh sets.
                       properties:
                         absoluteTimeout:
+                          nullable: true
                           description: The time after which a token is replaced.
                           type: string
                         cookieConfig:
+                          nullable: true
+                          x-kubernetes-preserve-unknown-fields: true
                           description: Settings of the cookie.
                           properties:
                             lifetimeType:
+                              nullable: true
                               description: A browser keeps a Permanent cookie for absoluteTimeout. Defaults to "Session".
                               enum:
                               - Session
@@ -1581,9 +1915,11 @@ spec:
                               type: string
                           type: object
                         sessionName:
+                          nullable: true
                           description: The name of the cookie or header. Defaults to one that is unique to the rule.
                           type: string
                         type:
+                          nullable: true
                           description: What carries the token. Defaults to "Cookie".
                           enum:
                           - Cookie
@@ -1591,25 +1927,31 @@ spec:
                           type: string
                       type: object
                     tcpOverflow:
+                      nullable: true
                       description: >-
                         Whether new TCP connections may go to other clusters while the near endpoints
                         are overloaded, as requests do. Only a rule that matches everything applies to
                         connections. Defaults to false.
                       type: boolean
                     timeouts:
+                      nullable: true
+                      x-kubernetes-preserve-unknown-fields: true
                       description: >-
                         Request timeouts. A shorter deadline from the caller takes precedence. 0s means
                         no limit.
                       properties:
                         backendRequest:
+                          nullable: true
                           description: Timeout for each attempt, until the response starts.
                           type: string
                         backendResponse:
+                          nullable: true
                           description: >-
                             Timeout for each attempt, until the response is complete. Equivalent to
                             backendRequest in an HTTPRoute.
                           type: string
                         request:
+                          nullable: true
                           description: Timeout for the whole request, including all attempts.
                           type: string
                       type: object
@@ -1709,13 +2051,16 @@ spec:
           metadata:
             type: object
           spec:
+            x-kubernetes-preserve-unknown-fields: true
             properties:
               clusterSelector:
+                nullable: true
                 description: >-
                   Offers the service to the federation members with these labels, such as
                   env=prod,region!=eu, in addition to the clusters named in `to`.
                 type: string
               to:
+                nullable: true
                 description: >-
                   The clusters to offer the service to, which need not be linked yet; ["*"] means
                   all current and future linked clusters. With a clusterSelector, the default does
@@ -2060,44 +2405,58 @@ spec:
           metadata:
             type: object
           spec:
+            x-kubernetes-preserve-unknown-fields: true
             properties:
               allow:
+                nullable: true
                 description: >-
                   Which workloads may join. Required for cloud instances. If omitted for
                   Kubernetes, every service account may join and serve any service in its own namespace.
                 items:
+                  x-kubernetes-preserve-unknown-fields: true
                   properties:
                     account:
+                      nullable: true
                       description: "aws: the account number. Required."
                       type: string
                     compartment:
+                      nullable: true
                       description: "oci: the compartment OCID. Subcompartments are not included."
                       type: string
                     identity:
+                      nullable: true
                       description: "Clouds: the identity given to the instances. The first entry that matches an instance and its services applies."
                       type: string
                     instance:
+                      nullable: true
                       description: "oci: the instance OCID. aws: the instance ID. gcp and azure: the instance name."
                       type: string
                     managedIdentity:
+                      nullable: true
                       description: "azure: the name of the user-assigned identity that the token belongs to."
                       type: string
                     namespace:
+                      nullable: true
                       description: "Kubernetes: the namespace, which is also the namespace of their identity."
                       type: string
                     project:
+                      nullable: true
                       description: "gcp: the project ID. Required."
                       type: string
                     region:
+                      nullable: true
                       description: "aws: the region."
                       type: string
                     resourceGroup:
+                      nullable: true
                       description: "azure: the resource group."
                       type: string
                     serviceAccount:
+                      nullable: true
                       description: "Kubernetes: the service account; defaults to all in the namespace. gcp: the email address of the instance's service account."
                       type: string
                     services:
+                      nullable: true
                       description: >-
                         The services they may serve, in any namespace. Defaults to all services in
                         their own namespace.
@@ -2107,12 +2466,15 @@ spec:
                       minItems: 0
                       type: array
                     subscription:
+                      nullable: true
                       description: "azure: the subscription ID. Required."
                       type: string
                     tenancy:
+                      nullable: true
                       description: "oci: the tenancy OCID. Required."
                       type: string
                     zone:
+                      nullable: true
                       description: "gcp: the zone."
                       type: string
                   type: object
@@ -2120,14 +2482,18 @@ spec:
                 minItems: 1
                 type: array
               aws:
+                nullable: true
+                x-kubernetes-preserve-unknown-fields: true
                 description: Amazon Web Services, using signed instance identity documents.
                 properties:
                   certificates:
+                    nullable: true
                     description: >-
                       The regions' certificates for the base64-encoded signature (RSA), in PEM, as
                       listed in the AWS documentation.
                     type: string
                   maxAge:
+                    nullable: true
                     description: >-
                       How long after launch an instance may join, such as 1h. If omitted there is no
                       limit, because identity documents never expire.
@@ -2136,25 +2502,32 @@ spec:
                 - certificates
                 type: object
               azure:
+                nullable: true
+                x-kubernetes-preserve-unknown-fields: true
                 description: Azure, using the managed identity tokens of virtual machines.
                 properties:
                   audience:
+                    nullable: true
                     description: "The token audience. Kubernetes: as set in the pods' projected volumes; use a different one for each mesh cluster that trusts the same issuer. Clouds: as passed to sidecars with --join-with PLATFORM:AUDIENCE; for azure, the URI of an application in the tenant. Defaults to \"api://causeway\"."
                     type: string
                   certificateAuthority:
+                    nullable: true
                     description: >-
                       The CA that verifies the key server, in PEM. Defaults to the system roots of
                       the gateway hosts.
                     type: string
                   issuer:
+                    nullable: true
                     description: "The exact issuer. Kubernetes: as shown by kubectl get --raw /.well-known/openid-configuration. azure: `https://sts.windows.net/TENANT/`, where TENANT is the tenant ID."
                     type: string
                   jwks:
+                    nullable: true
                     description: >-
                       The token signing keys; for Kubernetes, the output of kubectl get --raw
                       /openid/v1/jwks. Issuers rotate their keys, so prefer jwksUri or omit both.
                     x-kubernetes-preserve-unknown-fields: true
                   jwksUri:
+                    nullable: true
                     description: >-
                       URL of the published keys, for example `https://HOST/openid/v1/jwks`. If this
                       and jwks are omitted, the URL is discovered from the issuer.
@@ -2163,50 +2536,64 @@ spec:
                 - issuer
                 type: object
               gcp:
+                nullable: true
+                x-kubernetes-preserve-unknown-fields: true
                 description: Google Cloud, using instance identity tokens.
                 properties:
                   audience:
+                    nullable: true
                     description: "The token audience. Kubernetes: as set in the pods' projected volumes; use a different one for each mesh cluster that trusts the same issuer. Clouds: as passed to sidecars with --join-with PLATFORM:AUDIENCE; for azure, the URI of an application in the tenant. Defaults to \"causeway\"."
                     type: string
                   certificateAuthority:
+                    nullable: true
                     description: >-
                       The CA that verifies the key server, in PEM. Defaults to the system roots of
                       the gateway hosts.
                     type: string
                   issuer:
+                    nullable: true
                     description: "The exact issuer. Kubernetes: as shown by kubectl get --raw /.well-known/openid-configuration. azure: `https://sts.windows.net/TENANT/`, where TENANT is the tenant ID. Defaults to \"https://accounts.google.com\"."
                     type: string
                   jwks:
+                    nullable: true
                     description: >-
                       The token signing keys; for Kubernetes, the output of kubectl get --raw
                       /openid/v1/jwks. Issuers rotate their keys, so prefer jwksUri or omit both.
                     x-kubernetes-preserve-unknown-fields: true
                   jwksUri:
+                    nullable: true
                     description: >-
                       URL of the published keys, for example `https://HOST/openid/v1/jwks`. If this
                       and jwks are omitted, the URL is discovered from the issuer.
                     type: string
                 type: object
               kubernetes:
+                nullable: true
+                x-kubernetes-preserve-unknown-fields: true
                 description: A Kubernetes cluster, whose service account tokens are verified with its keys.
                 properties:
                   audience:
+                    nullable: true
                     description: "The token audience. Kubernetes: as set in the pods' projected volumes; use a different one for each mesh cluster that trusts the same issuer. Clouds: as passed to sidecars with --join-with PLATFORM:AUDIENCE; for azure, the URI of an application in the tenant. Defaults to \"causeway\"."
                     type: string
                   certificateAuthority:
+                    nullable: true
                     description: >-
                       The CA that verifies the key server, in PEM. Defaults to the system roots of
                       the gateway hosts.
                     type: string
                   issuer:
+                    nullable: true
                     description: "The exact issuer. Kubernetes: as shown by kubectl get --raw /.well-known/openid-configuration. azure: `https://sts.windows.net/TENANT/`, where TENANT is the tenant ID."
                     type: string
                   jwks:
+                    nullable: true
                     description: >-
                       The token signing keys; for Kubernetes, the output of kubectl get --raw
                       /openid/v1/jwks. Issuers rotate their keys, so prefer jwksUri or omit both.
                     x-kubernetes-preserve-unknown-fields: true
                   jwksUri:
+                    nullable: true
                     description: >-
                       URL of the published keys, for example `https://HOST/openid/v1/jwks`. If this
                       and jwks are omitted, the URL is discovered from the issuer.
@@ -2215,9 +2602,12 @@ spec:
                 - issuer
                 type: object
               oci:
+                nullable: true
+                x-kubernetes-preserve-unknown-fields: true
                 description: Oracle Cloud Infrastructure, using instance certificates.
                 properties:
                   certificateAuthority:
+                    nullable: true
                     description: >-
                       The regions' root certificates, in PEM, from
                       `https://auth.REGION.oraclecloud.com/v1/instancePrincipalRootCACertificates`.
@@ -2309,19 +2699,24 @@ spec:
           metadata:
             type: object
           spec:
+            x-kubernetes-preserve-unknown-fields: true
             properties:
               allNamespaces:
+                nullable: true
                 description: >-
                   Makes it apply in every namespace of the cluster. On Kubernetes, such a policy
                   must be in Causeway's own namespace. Defaults to false.
                 type: boolean
               allow:
+                nullable: true
                 description: >-
                   The allowed destinations. The policies of a workload add up, and other TCP
                   connections that leave the mesh are refused. Defaults to [].
                 items:
+                  x-kubernetes-preserve-unknown-fields: true
                   properties:
                     cidrs:
+                      nullable: true
                       description: These networks, under any name.
                       items:
                         type: string
@@ -2329,6 +2724,7 @@ spec:
                       minItems: 1
                       type: array
                     hosts:
+                      nullable: true
                       description: >-
                         The addresses that DNS returns for these names; *.a.b matches all subdomains of
                         a.b.
@@ -2338,6 +2734,7 @@ spec:
                       minItems: 1
                       type: array
                     ports:
+                      nullable: true
                       description: Their TCP ports. Defaults to all.
                       items:
                         maximum: 65535
@@ -2347,6 +2744,7 @@ spec:
                       minItems: 1
                       type: array
                     via:
+                      nullable: true
                       description: >-
                         Sends the connections to the same port of this service, which exit proxies
                         serve.
@@ -2356,6 +2754,7 @@ spec:
                 minItems: 0
                 type: array
               mode:
+                nullable: true
                 description: >-
                   With dry-run, connections are only reported, by `causeway egress list`.
                   Defaults to "enforce".
@@ -2363,7 +2762,32 @@ spec:
                 - enforce
                 - dry-run
                 type: string
+              namespaces:
+                nullable: true
+                x-kubernetes-preserve-unknown-fields: true
+                description: Limits a platform policy to the workloads of some namespaces.
+                properties:
+                  exclude:
+                    nullable: true
+                    description: Leaves out these.
+                    items:
+                      type: string
+                    maxItems: 64
+                    minItems: 1
+                    type: array
+                  include:
+                    nullable: true
+                    description: Their names, each with at most one * wildcard.
+                    items:
+                      type: string
+                    maxItems: 64
+                    minItems: 1
+                    type: array
+                required:
+                - include
+                type: object
               serviceAccounts:
+                nullable: true
                 description: >-
                   The workloads that it restricts, in the policy's namespace. Defaults to all of
                   them.
@@ -2372,6 +2796,16 @@ spec:
                 maxItems: 64
                 minItems: 1
                 type: array
+              tier:
+                nullable: true
+                description: >-
+                  A connection must be allowed by each tier that has a policy for the workload,
+                  so namespaces can only narrow the platform's list. The platform tier needs
+                  allNamespaces.
+                enum:
+                - namespace
+                - platform
+                type: string
             type: object
           status:
             properties:
@@ -2745,6 +3179,7 @@ rules:
   # Replaces pods that the webhook missed, and gateways that share a node.
   - { apiGroups: [""], resources: [pods/eviction], verbs: [create] }
   - { apiGroups: [authentication.k8s.io], resources: [tokenreviews], verbs: [create] }
+  - { apiGroups: [authorization.k8s.io], resources: [subjectaccessreviews], verbs: [create] }
   # The ports of admission webhooks are not captured.
   - apiGroups: [admissionregistration.k8s.io]
     resources: [mutatingwebhookconfigurations, validatingwebhookconfigurations]
@@ -3062,6 +3497,26 @@ rules:
       - causeway-gateway-2
     verbs: [get, create]
 ---
+# Source: causeway/templates/team-access.yaml
+# This only lets the CLI reach the controllers. They issue a credential for a namespace in exchange
+# for a token of one of its service accounts.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: causeway-team
+  namespace: causeway-system
+  labels:
+    app.kubernetes.io/part-of: causeway
+    app.kubernetes.io/instance: causeway
+    app.kubernetes.io/version: "0.3.0"
+    helm.sh/chart: causeway-0.3.0
+rules:
+  - { apiGroups: [""], resources: [services], verbs: [list] }
+  - apiGroups: [""]
+    resources: [services/proxy]
+    resourceNames: ["https:causeway-controller:443"]
+    verbs: [get]
+---
 # Source: causeway/templates/access.yaml
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -3076,6 +3531,22 @@ metadata:
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: causeway-gateway }
 subjects:
   - { kind: ServiceAccount, name: causeway-gateway, namespace: causeway-system }
+---
+# Source: causeway/templates/team-access.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: causeway-team
+  namespace: causeway-system
+  labels:
+    app.kubernetes.io/part-of: causeway
+    app.kubernetes.io/instance: causeway
+    app.kubernetes.io/version: "0.3.0"
+    helm.sh/chart: causeway-0.3.0
+roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: causeway-team }
+subjects:
+  - { apiGroup: rbac.authorization.k8s.io, kind: Group, name: "system:authenticated" }
+
 ---
 # Source: causeway/templates/services.yaml
 apiVersion: v1
@@ -3520,6 +3991,7 @@ spec:
             - --webhook-port=10250
             - --agents
             - --defaults=0.3
+            - --team-access
           env: *podInfo
           ports:
             - { name: webhook, containerPort: 10250 }

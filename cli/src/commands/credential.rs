@@ -44,7 +44,8 @@ const CREATE_HELP: &str = "The output is a context file. Its owner saves it as \
     routes, workload tokens\n            and revocations\n  admin     also manage links, gateways, \
     attestors, credentials, backups and\n            the certificate authority\n\nExamples:\n  \
     causeway credential create ana --role operator -o ana.toml\n  causeway credential create ci \
-    --role viewer --ttl 30d -o ci.toml";
+    --role viewer --ttl 30d -o ci.toml\n  causeway credential create shop --role operator \
+    --namespace shop -o shop.toml";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 enum CredentialRoleArg {
@@ -66,6 +67,9 @@ pub(crate) struct CredentialCreateArgs {
     /// The role to grant
     #[arg(long, value_enum, default_value_t)]
     role: CredentialRoleArg,
+    /// Limit a viewer or operator to this namespace; repeatable [default: all]
+    #[arg(long = "namespace", short = 'n', value_name = "NS")]
+    namespaces: Vec<Label>,
     /// How long the credential is valid, at most one year
     #[arg(long, value_name = "DURATION", default_value = "90d")]
     ttl: ConfigDuration,
@@ -80,13 +84,21 @@ impl CredentialCreateArgs {
     fn run(&self) -> Result<()> {
         let role = value_name(&self.role);
         let ttl_seconds = Some(whole_seconds("--ttl", self.ttl)?);
-        let body = CreateCredentialRequest { name: self.name.to_string(), role, ttl_seconds };
+        let namespaces: Vec<_> = self.namespaces.iter().map(Label::to_string).collect();
+        let body = CreateCredentialRequest {
+            name: self.name.to_string(),
+            role,
+            ttl_seconds,
+            namespaces: (!namespaces.is_empty()).then_some(namespaces),
+            temporary: false,
+        };
         let api = AdminClient::for_target(&self.target)?;
         let created: CreatedCredential = api.post("/v1/credentials", &body)?;
         let until = relative(created.expires_at, SystemTime::now());
         output::note(&format!(
             "# credential for {} with role {}, valid until {until}",
-            body.name, body.role
+            body.name,
+            role_text(&body.role, body.namespaces.as_deref())
         ));
         let context = ContextFile { credential: created.credential, ..api.access().file.clone() };
         match &self.file {
@@ -94,6 +106,10 @@ impl CredentialCreateArgs {
             None => output::print(&context.to_toml()?),
         }
     }
+}
+
+fn role_text(role: &str, namespaces: Option<&[String]>) -> String {
+    namespaces.map_or_else(|| role.to_owned(), |names| format!("{role} in {}", names.join(",")))
 }
 
 const LIST_HELP: &str = "`gateways` is the credential that gateways write to the contexts on their \
@@ -105,7 +121,7 @@ fn table(credentials: &[CredentialInfo], now: SystemTime) -> String {
     for credential in credentials {
         table.row([
             &credential.name,
-            &credential.role,
+            &role_text(&credential.role, credential.namespaces.as_deref()),
             &credential.state,
             &credential.expires_at.map(|at| relative(at, now)).unwrap_or_default(),
             &credential.created_by.clone().unwrap_or_default(),
@@ -146,6 +162,7 @@ mod tests {
         let credential = |name: &str, expires_at| CredentialInfo {
             name: name.into(),
             id: None,
+            namespaces: None,
             role: "admin".into(),
             expires_at,
             state: "valid".into(),

@@ -54,6 +54,9 @@ fn table(status: &StatusResponse, now: SystemTime) -> String {
     if let Some(federation) = &status.federation {
         summary.field("federation", super::federation::members::summary(federation));
     }
+    if let Some(namespaces) = &status.namespaces {
+        summary.field("your namespaces", list(namespaces));
+    }
     summary.field("links", links(&status.links));
     for evacuation in &status.evacuations {
         summary.field("evacuation", super::evacuate::summary(evacuation));
@@ -145,6 +148,7 @@ mod tests {
         };
         let dropped = [("bad-mac".to_owned(), 2), ("not-admitted".to_owned(), 9)].into();
         let status = StatusResponse {
+            namespaces: None,
             evacuations: Vec::new(),
             cluster: "iad".into(),
             cluster_id: 7,

@@ -45,8 +45,12 @@ impl KubeError {
     /// Whether the user lacks permission. Quotas and admission policies use the same status code
     /// and reason, so only the message tells them apart.
     pub(crate) fn is_forbidden(&self) -> bool {
-        matches!(self, Self::Refused(status) if status.message.contains(" is forbidden: User "))
+        matches!(self, Self::Refused(status) if is_forbidden(&status.message))
     }
+}
+
+pub(super) fn is_forbidden(message: &str) -> bool {
+    message.contains(" is forbidden: User ")
 }
 
 impl From<kube::Error> for KubeError {

@@ -6,7 +6,7 @@ use super::kubectl::parse_error;
 use k8s_openapi::api::core::v1::Pod;
 use kube::Api;
 use std::net::Ipv4Addr;
-use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::process::Child;
 use tokio_util::task::AbortOnDropHandle;
@@ -17,7 +17,7 @@ const ADMIN_PORT: u16 = 7444;
 /// A port forward that stays open until dropped.
 #[derive(Debug)]
 pub(crate) enum PortForward {
-    /// One WebSocket for each connection.
+    /// One request to the API server for each connection.
     BuiltIn { _listener: AbortOnDropHandle<()> },
     /// `kubectl` can also use SPDY: for proxies that refuse WebSockets, and for Roles that allow
     /// `create` but not `get` on `pods/portforward`.
@@ -29,7 +29,9 @@ impl PortForward {
     pub(super) async fn open(client: &KubeClient<'_>, pod: &str) -> Result<(Self, u16), KubeError> {
         let cause = match client.built_in.as_ref().cloned() {
             Ok(api) => {
-                match Self::listen(Api::namespaced(api, client.kubectl.namespace), pod).await {
+                match Self::forward_to_pod(Api::namespaced(api, client.kubectl.namespace), pod)
+                    .await
+                {
                     Ok(opened) => return Ok(opened),
                     Err(error) => &{ error },
                 }
@@ -42,16 +44,27 @@ impl PortForward {
         Self::wait_for_kubectl(client.kubectl.spawn(&arguments, cause)?).await
     }
 
-    async fn listen(pods: Api<Pod>, pod: &str) -> Result<(Self, u16), KubeError> {
+    async fn forward_to_pod(pods: Api<Pod>, pod: &str) -> Result<(Self, u16), KubeError> {
         // Find out now whether it is allowed: later, a refusal only closes the connection.
         drop(pods.portforward(pod, &[ADMIN_PORT]).await?);
+        let pod = pod.to_owned();
+        Self::listen(move || open_stream(pods.clone(), pod.clone())).await
+    }
+
+    /// Relays each connection to a local port over a stream from `dial`, and returns that port.
+    pub(super) async fn listen<S, F>(
+        dial: impl Fn() -> F + Send + 'static,
+    ) -> Result<(Self, u16), KubeError>
+    where
+        S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+        F: Future<Output = Result<S, KubeError>> + Send + 'static,
+    {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await;
         let listener = listener.map_err(KubeError::unreachable)?;
         let port = listener.local_addr().map_err(KubeError::unreachable)?.port();
-        let pod = pod.to_owned();
         let task = tokio::spawn(async move {
             while let Ok((local, _)) = listener.accept().await {
-                tokio::spawn(relay(local, pods.clone(), pod.clone()));
+                tokio::spawn(relay(local, dial()));
             }
         });
         Ok((Self::BuiltIn { _listener: AbortOnDropHandle::new(task) }, port))
@@ -72,17 +85,25 @@ impl PortForward {
     }
 }
 
+async fn open_stream(
+    pods: Api<Pod>,
+    pod: String,
+) -> Result<impl AsyncRead + AsyncWrite + Unpin + use<>, KubeError> {
+    let stream = pods.portforward(&pod, &[ADMIN_PORT]).await?.take_stream(ADMIN_PORT);
+    stream.ok_or_else(|| KubeError::Unreachable(format!("pod {pod} has opened no stream")))
+}
+
 /// Relays one connection. A failure closes it, which the admin client reports.
-async fn relay(mut local: TcpStream, pods: Api<Pod>, pod: String) {
+async fn relay<S: AsyncRead + AsyncWrite + Unpin>(
+    mut local: TcpStream,
+    remote: impl Future<Output = Result<S, KubeError>>,
+) {
     let _ = local.set_nodelay(true);
-    let forwarder = pods.portforward(&pod, &[ADMIN_PORT]).await.map_err(KubeError::from);
-    if let Err(error) = &forwarder {
-        crate::output::warn(&format!("cannot forward a connection to pod {pod}: {error}"));
-    }
-    if let Ok(mut forwarder) = forwarder
-        && let Some(mut remote) = forwarder.take_stream(ADMIN_PORT)
-    {
-        let _ = tokio::io::copy_bidirectional(&mut local, &mut remote).await;
+    match remote.await {
+        Ok(mut remote) => drop(tokio::io::copy_bidirectional(&mut local, &mut remote).await),
+        Err(error) => {
+            crate::output::warn(&format!("cannot forward a connection to a gateway: {error}"))
+        }
     }
 }
 

@@ -26,6 +26,8 @@ export interface StatusResponse {
   evacuations?: EvacuationInfo[];
   packets: { received: number; forwarded: number; dropped: Record<string, number> };
   svid_expires_at: number;
+  /** Set if the credential is limited to these namespaces. */
+  namespaces?: string[];
 }
 
 export interface GatewayDetail {

@@ -3,6 +3,7 @@
 import { useEffect, useLayoutEffect, useState } from "preact/hooks";
 import { Observable, useObservable } from "../observable";
 import { ApiError, get } from "./client";
+import type { StatusResponse } from "./mesh";
 
 /** Intervals between a response and the next request, in milliseconds. */
 export const FAST = 1000;
@@ -129,4 +130,15 @@ export function useIsCurrent(sources: Polled<unknown>[]): boolean {
 
 export function useApi<T>(path: string, interval = NORMAL): Polled<T> {
   return usePolled(path, () => get<T>(path), interval);
+}
+
+/** A list about the whole cluster. It is empty for a credential that is limited to namespaces. */
+export function useClusterList<T>(path: string, interval = NORMAL): Polled<T[]> {
+  const isLimited = useApi<StatusResponse>("/v1/status").data?.namespaces !== undefined;
+  const emptyIfRefused = (error: unknown): T[] => {
+    if (error instanceof ApiError && error.status === 403) return [];
+    throw error;
+  };
+  const load = async () => (isLimited ? [] : get<T[]>(path).catch(emptyIfRefused));
+  return usePolled(isLimited ? `no ${path}` : path, load, interval);
 }

@@ -57,10 +57,11 @@ export function Header({
   pages,
   current,
 }: {
-  pages: { path: string; title: string }[];
+  pages: { path: string; title: string; isClusterWide?: boolean }[];
   current: string;
 }) {
   const status = useApi<StatusResponse>("/v1/status").data;
+  const allowed = pages.filter((page) => !(page.isClusterWide && status?.namespaces));
   const stale = useObservable(staleness);
   const isPaused = useObservable(paused);
   const state: Health = isPaused
@@ -79,10 +80,12 @@ export function Header({
         <a class="brand" href="#/">
           <img src="icon.svg" alt="" width={22} height={22} />
           <span class="brand-name">Causeway</span>
-          <span class="muted">{status?.cluster}</span>
+          <span class="muted">
+            {[status?.cluster, status?.namespaces?.join(", ")].filter(Boolean).join(": ")}
+          </span>
         </a>
         <nav aria-label="Pages">
-          {pages.map(({ path, title }) => (
+          {allowed.map(({ path, title }) => (
             <a key={path} href={`#/${path}`} aria-current={path === current ? "page" : undefined}>
               {title}
               {path === "" && <ProblemCount />}

@@ -3,7 +3,7 @@
 import { useMemo, useState } from "preact/hooks";
 import { ApiError, get } from "../api/client";
 import type { LinkInfo, StatusResponse } from "../api/mesh";
-import { FAST, NORMAL, useApi, usePolled } from "../api/polling";
+import { FAST, NORMAL, useApi, useClusterList, usePolled } from "../api/polling";
 import type { EdgesResponse, StatsResponse } from "../api/traffic";
 import { useCauses } from "../components/Causes";
 import { Checkbox, Search, Select, useWindow, WindowSelect } from "../components/controls";
@@ -90,7 +90,7 @@ function useEdges(seconds: string, matching: MapService[]) {
 export function MapPage() {
   const seconds = useWindow();
   const stats = useApi<StatsResponse>(`/v1/stats?window=${seconds}`);
-  const links = useApi<LinkInfo[]>("/v1/links", FAST).data;
+  const links = useClusterList<LinkInfo>("/v1/links", FAST).data;
   const evacuations = useApi<StatusResponse>("/v1/status").data?.evacuations;
   const [filter, causes] = [useFilter(), useCauses()];
   const services = useMemo(

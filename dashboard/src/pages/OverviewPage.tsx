@@ -2,7 +2,7 @@
 
 import { useMemo } from "preact/hooks";
 import type { GatewayDetail, StatusResponse } from "../api/mesh";
-import { useApi, useIsCurrent } from "../api/polling";
+import { useApi, useClusterList, useIsCurrent } from "../api/polling";
 import type { Diagnosis, ServiceStats, StatsResponse } from "../api/traffic";
 import { Causes, problemCount, useCauses, useDiagnosis } from "../components/Causes";
 import { matches, Search } from "../components/controls";
@@ -51,7 +51,7 @@ const COLUMNS: Column<Row>[] = [
 function useObservedHealth(): Health {
   const stats = useApi<StatsResponse>("/v1/stats");
   const status = useApi<StatusResponse>("/v1/status");
-  const gateways = useApi<GatewayDetail[]>("/v1/gateways");
+  const gateways = useClusterList<GatewayDetail>("/v1/gateways");
   const diagnosis = useDiagnosis();
   if (!useIsCurrent([diagnosis, stats, status, gateways]))
     return { level: "idle", text: "The current state is unknown" };
@@ -107,7 +107,7 @@ function Verdict({ diagnosis }: { diagnosis: Diagnosis }) {
 
 function Summary({ stats }: { stats?: StatsResponse }) {
   const status = useApi<StatusResponse>("/v1/status").data;
-  const gateways = useApi<GatewayDetail[]>("/v1/gateways").data;
+  const gateways = useClusterList<GatewayDetail>("/v1/gateways").data;
   const all = stats && totals(stats.services);
   const share = (label: string, up?: boolean[]) => (
     <Figure label={label} level={up?.includes(false) ? "critical" : undefined}>

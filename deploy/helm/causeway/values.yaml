@@ -274,6 +274,12 @@ podMonitor:
   # The scrape interval.
   interval: 30s
 
+# The admin API for users without a Role in this namespace.
+teamAccess:
+  # With defaults 0.3, members of these groups can use the CLI for the namespaces in which they may
+  # create service account tokens. An empty list turns that off.
+  groups: ["system:authenticated"]
+
 # Routes may use backends of another namespace only if a ReferenceGrant there allows it.
 requireReferenceGrants: false
 

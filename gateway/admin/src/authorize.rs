@@ -1,9 +1,12 @@
-//! Authenticates each request by its bearer credential and checks the role.
+//! Authenticates each request by its bearer credential and checks its role and namespaces.
 
 mod request_description;
+pub(crate) mod temporary;
 
 use crate::error::ApiError;
-use axum::extract::{Request, State};
+use crate::scope::NamespaceScope;
+use crate::scope_checks::is_limited_route;
+use axum::extract::{MatchedPath, Request, State};
 use axum::http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::middleware::Next;
@@ -15,6 +18,7 @@ use causeway_model::ReasonCode;
 use data_encoding::HEXLOWER;
 use std::sync::Arc;
 use subtle::ConstantTimeEq;
+use temporary::TemporaryCredential;
 
 /// Name of the shared credential.
 pub(crate) const SHARED_NAME: &str = "gateways";
@@ -29,6 +33,7 @@ pub(crate) struct AdminPrincipal {
     /// Name for the audit log.
     pub(super) name: String,
     pub(super) role: OperatorRole,
+    pub(super) scope: NamespaceScope,
     /// Whether it used the shared credential that gateways write into contexts.
     pub(super) is_shared: bool,
 }
@@ -36,7 +41,8 @@ pub(crate) struct AdminPrincipal {
 impl AdminPrincipal {
     /// The holder of the shared credential.
     pub(super) fn shared() -> Self {
-        Self { name: SHARED_NAME.to_owned(), role: OperatorRole::Admin, is_shared: true }
+        let scope = NamespaceScope::default();
+        Self { name: SHARED_NAME.to_owned(), role: OperatorRole::Admin, scope, is_shared: true }
     }
 
     /// Refuses `action` if the role is lower than `required`.
@@ -61,6 +67,10 @@ impl AdminPrincipal {
 /// Maps a presented credential to its holder, or to `None` if it is invalid.
 pub(crate) type AdminAuthenticator = Arc<dyn Fn(&str) -> Option<AdminPrincipal> + Send + Sync>;
 
+/// The shared credential until it is replaced.
+#[derive(Clone)]
+pub(crate) struct InitialCredential(pub(crate) Arc<str>);
+
 /// Returns an authenticator for the cluster's credentials. `initial` is the shared credential until
 /// it is replaced.
 pub(crate) fn authenticator(state: GatewayState, initial: String) -> AdminAuthenticator {
@@ -71,7 +81,12 @@ pub(crate) fn authenticator(state: GatewayState, initial: String) -> AdminAuthen
         if credentials_match(presented, &shared) || credentials_match(presented, &outgoing) {
             return Some(AdminPrincipal::shared());
         }
-        authenticate_named(&catalog, presented, causeway_runtime::clock::unix_now())
+        let now = causeway_runtime::clock::unix_now();
+        let Some(temporary) = TemporaryCredential::verify(presented, &shared, now) else {
+            return authenticate_named(&catalog, presented, now);
+        };
+        let scope = NamespaceScope::new(Some(temporary.namespaces));
+        Some(AdminPrincipal { name: temporary.name, role: temporary.role, scope, is_shared: false })
     })
 }
 
@@ -126,7 +141,7 @@ pub(crate) fn credentials_match(presented: &str, credential: &str) -> bool {
 fn authenticate_named(catalog: &Catalog, presented: &str, now: u64) -> Option<AdminPrincipal> {
     let (id, secret) = parse_credential(presented)?;
     let token = catalog.token(id)?;
-    let TokenKind::Operator { name, role } = &token.kind else { return None };
+    let TokenKind::Operator { name, role, namespaces } = &token.kind else { return None };
     let is_known = bool::from(token.verifier.0.ct_eq(&secret_hash(&secret)));
     let is_valid = is_known
         && token
@@ -135,7 +150,13 @@ fn authenticate_named(catalog: &Catalog, presented: &str, now: u64) -> Option<Ad
                 tracing::debug!(%name, %error, "a known credential is not valid");
             })
             .is_ok();
-    is_valid.then(|| AdminPrincipal { name: name.to_string(), role: *role, is_shared: false })
+    let scope = NamespaceScope::new(namespaces.clone());
+    is_valid.then(|| AdminPrincipal {
+        name: name.to_string(),
+        role: *role,
+        scope,
+        is_shared: false,
+    })
 }
 
 /// Encodes a credential as text.
@@ -161,8 +182,8 @@ pub(crate) fn bearer_token(headers: &HeaderMap) -> Option<&str> {
     scheme.eq_ignore_ascii_case("bearer").then(|| presented.trim())
 }
 
-/// Middleware that requires a valid credential with a sufficient role, and passes the principal to
-/// the handler.
+/// Middleware that requires a valid credential with a sufficient role, and passes the principal and
+/// its scope to the handler.
 pub(crate) async fn authorize(
     State(identify): State<AdminAuthenticator>,
     mut request: Request,
@@ -178,14 +199,21 @@ pub(crate) async fn authorize(
     };
     let method = request.method();
     let path = request.uri().path();
-    if let Err(error) = operator
-        .require_role(required_role(method, path), &request_description::describe(method, path))
+    let action = request_description::describe(method, path);
+    let route = request.extensions().get::<MatchedPath>();
+    if operator.scope.is_limited()
+        && route.is_some_and(|route| !is_limited_route(method, route.as_str()))
     {
+        let what = format!("{action} concerns the whole cluster, so it");
+        return operator.scope.refusal(&what).into_response();
+    }
+    if let Err(error) = operator.require_role(required_role(method, path), &action) {
         return error.into_response();
     }
     if !method.is_safe() {
         tracing::debug!(by = operator.name, role = ?operator.role, "authorized");
     }
+    request.extensions_mut().insert(operator.scope.clone());
     request.extensions_mut().insert(operator);
     next.run(request).await
 }

@@ -7,9 +7,11 @@ mod failures;
 mod hangs;
 mod implicit_failover;
 mod latency;
+mod namespace_view;
 mod onset;
 mod overload;
 mod ranking;
+mod selection;
 mod service_traffic;
 mod sidecars;
 mod suspects;
@@ -19,20 +21,22 @@ mod tests;
 
 use crate::health_checks::findings::{CheckFindings, describe};
 use crate::health_checks::{self, Reason, gateway_names, lost_sidecars, scans};
+use crate::scope::NamespaceScope;
 use crate::traffic::{self, ServiceTotals};
 use axum::extract::State;
 use axum::{Extension, Json};
+use causeway_api::CheckResult;
 use causeway_api::check::{ok, warning};
 use causeway_api::diagnosis::{DiagnosedCause, Diagnosis};
 use causeway_api::stats::EdgeStats;
 use causeway_api::text::pluralize;
-use causeway_api::{CheckResult, Severity};
 use causeway_catalog::{CommandBody, RemoveLink};
 use causeway_gateway_state::{ClusterPeers, ClusterReplica, GatewayState};
 use causeway_model::NodeId;
 use causeway_runtime::clock::unix_now;
 use failures::RemovedLink;
 use onset::FirstNoticed;
+use selection::MAX_CAUSES;
 use service_traffic::WINDOW_SECS;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -52,15 +56,14 @@ const DIAGNOSIS_TTL_FACTOR: u32 = 4;
 const MAX_DIAGNOSIS_TTL: Duration = Duration::from_secs(2);
 /// How long a diagnosis waits for a linked cluster.
 const PATIENCE: Duration = Duration::from_millis(400);
-/// Maximum number of causes that are listed.
-const MAX_CAUSES: usize = 100;
 /// How long a removed link counts as the reason why a called service is unknown, in seconds.
 const REMOVED_LINK_SECS: u64 = 3600;
 
 /// What is kept between requests. Each result has the time until which it is reused.
 #[derive(Default)]
 pub(crate) struct DiagnosisCache {
-    diagnosis: Option<(Diagnosis, Instant)>,
+    /// With all causes.
+    diagnosis: Option<(Arc<Diagnosis>, Instant)>,
     scan: Option<(CheckFindings, Instant)>,
     first_noticed: FirstNoticed,
 }
@@ -82,13 +85,37 @@ struct ReportedCauses {
 }
 
 pub(crate) async fn diagnose(
-    State(ref state): State<GatewayState>,
-    Extension(ref peers): Extension<ClusterPeers>,
+    State(state): State<GatewayState>,
+    Extension(scope): Extension<NamespaceScope>,
+    Extension(peers): Extension<ClusterPeers>,
     Extension(cache): Extension<Arc<Mutex<DiagnosisCache>>>,
 ) -> Json<Diagnosis> {
+    let all = diagnose_cluster(&state, &peers, &cache).await;
+    let mut diagnosis = if scope.is_limited() {
+        let sidecars = traffic::sidecars(&state, &scope).map(|sidecar| sidecar.id).collect();
+        let mut own = namespace_view::limit(&all, &scope, &sidecars);
+        let mut rejected = CheckFindings::default();
+        health_checks::rejected_objects::check(&state, &scope, &mut rejected);
+        own.causes.extend(rejected.causes);
+        selection::shorten(&own)
+    } else {
+        selection::shorten(&all)
+    };
+    for cause in &mut diagnosis.causes {
+        gateway_names::add_to_text(&state.siblings, &mut cause.summary);
+        gateway_names::add_to_text(&state.siblings, &mut cause.detail);
+    }
+    Json(diagnosis)
+}
+
+async fn diagnose_cluster(
+    state: &GatewayState,
+    peers: &ClusterPeers,
+    cache: &Mutex<DiagnosisCache>,
+) -> Arc<Diagnosis> {
     let mut cache = cache.lock().await;
     if let Some(diagnosis) = reusable(cache.diagnosis.as_ref()) {
-        return Json(diagnosis);
+        return diagnosis;
     }
     let (mut reported, scanned) = tokio::join!(gather_reports(state, peers), cache.scan(state));
     // Last, so that a gateway that died in the meantime is included.
@@ -101,25 +128,18 @@ pub(crate) async fn diagnose(
     let causes = reported.views.into_values().flatten().chain(reported.causes).collect();
     let mut causes = traffic::compute(state, move |_| ranking::rank(causes, &reported.edges)).await;
     cache.first_noticed.apply(&mut causes, at);
-    let omitted = causes.split_off(causes.len().min(MAX_CAUSES));
-    for text in causes.iter_mut().flat_map(|cause| [&mut cause.summary, &mut cause.detail]) {
-        gateway_names::add_to_text(&state.siblings, text);
-    }
-    let diagnosis = Diagnosis {
+    let diagnosis = Arc::new(Diagnosis {
         cluster: state.replica.node.cluster().name.to_string(),
         at,
         checks,
         causes,
-        omitted: omitted.len(),
-        omitted_critical: omitted
-            .iter()
-            .filter(|cause| cause.severity == Severity::Critical)
-            .count(),
+        omitted: 0,
+        omitted_critical: 0,
         gaps: [reported.gaps, found.gaps].concat(),
-    };
+    });
     let ttl = (reported.took * DIAGNOSIS_TTL_FACTOR).clamp(DIAGNOSIS_TTL, MAX_DIAGNOSIS_TTL);
     cache.diagnosis = Some((diagnosis.clone(), Instant::now() + ttl));
-    Json(diagnosis)
+    diagnosis
 }
 
 pub(crate) async fn check(
@@ -147,7 +167,7 @@ pub(crate) async fn check(
         let seen = pluralize(causes.len(), "problem");
         let why = "only the first ones are listed";
         checks.push(warning("traffic", seen, why, "`causeway stat` lists every service"));
-        causes.truncate(MAX_CAUSES);
+        causes = selection::most_important(&causes);
     }
     // They are only warnings: scripts rely on the exit code being about this gateway and its peers.
     checks.extend(causes.into_iter().map(|cause| {
@@ -190,7 +210,7 @@ fn judge_reports(state: &GatewayState, totals: &ServiceTotals) -> ReportedCauses
     let now = unix_now();
     let mut causes = Vec::new();
     let mut sidecars = 0;
-    for status in traffic::sidecars(state) {
+    for status in traffic::sidecars(state, &NamespaceScope::default()) {
         causes.extend(sidecars::causes(&status, state.replica.node.cluster().name.as_str(), now));
         sidecars += 1;
     }

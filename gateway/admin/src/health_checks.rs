@@ -26,7 +26,7 @@ mod packet_drops;
 mod policy_bypass;
 mod reason;
 mod registry;
-mod rejected_objects;
+pub(crate) mod rejected_objects;
 mod releases;
 pub(crate) mod scans;
 mod service_health;

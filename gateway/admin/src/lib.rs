@@ -24,17 +24,19 @@ mod path_choice;
 mod propose;
 mod request_limits;
 mod request_span;
+mod scope;
+mod scope_checks;
 #[cfg(test)]
 mod tests;
 mod traffic;
 mod wildcard;
 
-use authorize::{AdminAuthenticator, authorize};
-use axum::Router;
+use authorize::{AdminAuthenticator, InitialCredential, authorize};
 use axum::extract::{DefaultBodyLimit, Request, State};
 use axum::http::{Method, StatusCode, Uri};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
+use axum::{Extension, Router};
 use causeway_gateway_state::{ClusterPeers, GatewayState};
 use causeway_model::ReasonCode;
 use causeway_runtime::suggest::did_you_mean;
@@ -42,6 +44,7 @@ use causeway_wire::view::VersionInfo;
 use error::{ApiError, UnknownNameError};
 use name_check::NameChecker;
 use request_limits::limit_requests;
+use scope::NamespaceScope;
 use std::sync::Arc;
 
 pub use authorize::shared_credential;
@@ -52,6 +55,7 @@ pub use health_checks::local_causes;
 pub fn router(state: GatewayState, peers: ClusterPeers, credential: String) -> Router {
     causeway_runtime::memory::fix_thresholds();
     let routes = handlers::routes(&state, peers)
+        .layer(Extension(InitialCredential(credential.as_str().into())))
         .layer(middleware::from_fn_with_state(state.clone(), suggest_closest_name))
         .with_state(state.clone());
     with_common_layers(routes, authorize::authenticator(state, credential))
@@ -73,6 +77,7 @@ fn with_common_layers(routes: Router, identify: AdminAuthenticator) -> Router {
 /// Middleware that adds a "did you mean" suggestion to unknown-name errors.
 async fn suggest_closest_name(
     State(state): State<GatewayState>,
+    Extension(scope): Extension<NamespaceScope>,
     request: Request,
     next: Next,
 ) -> Response {
@@ -80,7 +85,7 @@ async fn suggest_closest_name(
     let Some(unknown) = response.extensions_mut().remove::<UnknownNameError>() else {
         return response;
     };
-    match NameChecker::new(&state).closest(unknown.kind, &unknown.name) {
+    match NameChecker::new(&state).within(&scope).closest(unknown.kind, &unknown.name) {
         Some(closest) => {
             let mut error = unknown.error;
             error.problem.message.push_str(&did_you_mean(Some(&closest)));

@@ -7,14 +7,17 @@
 pub(crate) mod federation;
 mod fields;
 mod known;
+mod ports;
 mod selectors;
 mod stored;
 #[cfg(test)]
 mod tests;
 
+use crate::scope::NamespaceScope;
 use crate::wildcard::wildcard_matches;
 use causeway_api::ApiWarning;
 use causeway_gateway_state::GatewayState;
+use causeway_model::SpiffeId;
 use causeway_runtime::suggest::{closest_name, did_you_mean, is_typo};
 use fields::{FIELDS, NameField};
 use known::{KnownNames, MAX_CANDIDATES};
@@ -97,6 +100,7 @@ impl NameKind {
 pub(crate) struct NameChecker {
     state: GatewayState,
     known: KnownNames,
+    scope: NamespaceScope,
     comparisons: Cell<u32>,
 }
 
@@ -114,7 +118,34 @@ impl NameChecker {
         Self {
             state: state.clone(),
             known: KnownNames::new(state, pending),
+            scope: NamespaceScope::default(),
             comparisons: Cell::new(0),
+        }
+    }
+
+    /// Neither checks nor suggests the names outside `scope`.
+    pub(super) fn within(self, scope: &NamespaceScope) -> Self {
+        Self { scope: scope.clone(), ..self }
+    }
+
+    fn is_visible(&self, name_kind: NameKind, name: &str) -> bool {
+        use NameKind as Kind;
+        let scope = &self.scope;
+        match name_kind {
+            _ if !scope.is_limited() => true,
+            Kind::Service
+            | Kind::LocalService
+            | Kind::Export
+            | Kind::AccessPolicy
+            | Kind::Route => scope.contains_name(name),
+            Kind::Namespace | Kind::CallerNamespace => scope.contains(name),
+            Kind::Identity => match name.parse::<SpiffeId>() {
+                Ok(identity) => scope.contains_identity(&identity),
+                Err(_) => name.split_once('/').is_some_and(|(own, _)| scope.contains(own)),
+            },
+            Kind::Account | Kind::Attestor | Kind::Revoked | Kind::Credential => false,
+            Kind::New | Kind::Cluster | Kind::Selector | Kind::TrustDomain => true,
+            Kind::Region | Kind::Zone => true,
         }
     }
 
@@ -147,6 +178,7 @@ impl NameChecker {
         }
         if kind == "AccessPolicy" {
             warnings.extend(self.check_denied_outsiders(spec));
+            warnings.extend(self.check_policy_ports(spec));
         }
         warnings
     }
@@ -207,7 +239,7 @@ impl NameChecker {
         if name_kind == NameKind::Selector {
             return self.check_selector(path, name, effect);
         }
-        if self.known.contains(name_kind, name) {
+        if !self.is_visible(name_kind, name) || self.known.contains(name_kind, name) {
             return None;
         }
         if name_kind == NameKind::LocalService
@@ -258,11 +290,12 @@ impl NameChecker {
     /// Returns the names to compare `name` with, or none once the lookup limit is reached.
     fn candidates(&self, name_kind: NameKind, name: &str) -> Vec<String> {
         let count = self.comparisons.replace(self.comparisons.get().saturating_add(1));
-        if count < MAX_COMPARISONS && name.len() <= MAX_COMPARED_LEN {
-            self.known.candidates(name_kind, name)
-        } else {
-            Vec::new()
+        if count >= MAX_COMPARISONS || name.len() > MAX_COMPARED_LEN {
+            return Vec::new();
         }
+        let mut candidates = self.known.candidates(name_kind, name);
+        candidates.retain(|candidate| self.is_visible(name_kind, candidate));
+        candidates
     }
 }
 

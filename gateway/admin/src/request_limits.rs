@@ -68,11 +68,13 @@ impl Default for RolePools {
 /// Middleware that waits for a slot, reads the body, and passes a [`RequestWorker`] to the handler.
 pub(crate) async fn limit_requests(
     State(limits): State<Arc<AdminRequestLimits>>,
-    Extension(AdminPrincipal { name, role, .. }): Extension<AdminPrincipal>,
+    Extension(AdminPrincipal { name, role, scope, .. }): Extension<AdminPrincipal>,
     request: Request,
     next: Next,
 ) -> Result<Response, ApiError> {
-    let pools = if role == OperatorRole::Viewer { &limits.viewers } else { &limits.operators };
+    // a team must not delay the platform's changes
+    let is_privileged = role > OperatorRole::Viewer && !scope.is_limited();
+    let pools = if is_privileged { &limits.operators } else { &limits.viewers };
     let (pool, body_limit) = pools.select(&request);
     let is_ordinary = Arc::ptr_eq(pool, &pools.ordinary);
     let mut slot = Arc::new(pool.acquire(&name).await?);

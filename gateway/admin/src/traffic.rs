@@ -10,6 +10,7 @@ pub(crate) use names::{ClusterDirectory, caller_name};
 pub(crate) use offers::OfferIndex;
 pub(crate) use services::ServiceTotals;
 
+use crate::scope::NamespaceScope;
 use causeway_api::PathTransport;
 use causeway_api::diagnosis::DiagnosedCause;
 use causeway_api::sidecars::{SidecarInfo, SidecarPathInfo, SidecarProblemInfo};
@@ -179,11 +180,16 @@ pub(crate) fn history(
     (points(MAX_WINDOW), points(60))
 }
 
-/// The latest status of each live sidecar of this cluster.
-pub(crate) fn sidecars(state: &GatewayState) -> impl Iterator<Item = SidecarInfo> {
+/// The latest status of each live sidecar of this cluster in `scope`.
+pub(crate) fn sidecars(
+    state: &GatewayState,
+    scope: &NamespaceScope,
+) -> impl Iterator<Item = SidecarInfo> + use<> {
     let mut statuses = state.telemetry.statuses().latest.clone();
     let names = ClusterDirectory::new(&state.replica);
-    statuses.retain(|workload, _| state.workloads.is_alive(*workload));
+    statuses.retain(|workload, reported| {
+        scope.contains_identity(&reported.identity) && state.workloads.is_alive(*workload)
+    });
     statuses.into_iter().map(move |(id, reported)| sidecar_to_api(id, &reported, &names))
 }
 

@@ -16,6 +16,13 @@ pub struct CreateCredentialRequest {
     pub role: String,
     /// Lifetime, in seconds. Defaults to 90 days; at most 366 days.
     pub ttl_seconds: Option<u64>,
+    /// Limits a `viewer` or `operator` to these namespaces, of which there are 1 to 64.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub namespaces: Option<Vec<String>>,
+    /// Signs the credential instead of storing it, so that no quorum is needed. It must have
+    /// `namespaces`, lasts at most an hour, is not listed, and is revoked with `gateways`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub temporary: bool,
 }
 
 /// A newly created credential.
@@ -45,4 +52,7 @@ pub struct CredentialInfo {
     pub state: MaybeKnown<CredentialState>,
     /// Who created it.
     pub created_by: Option<String>,
+    /// The namespaces that it is limited to, if it is.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub namespaces: Option<Vec<String>>,
 }

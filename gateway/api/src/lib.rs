@@ -35,6 +35,7 @@ mod states;
 pub mod stats;
 mod status;
 pub mod tap;
+pub mod team_access;
 pub mod text;
 mod tokens;
 mod workloads;

@@ -60,6 +60,9 @@ pub struct StatusResponse {
     pub packets: PacketTotals,
     /// Expiry of this gateway's SVID, in Unix seconds.
     pub svid_expires_at: u64,
+    /// The namespaces that the request's credential is limited to, if it is.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub namespaces: Option<Vec<String>>,
 }
 
 /// Raft state of the registry.

@@ -170,6 +170,7 @@ fn a_service_in_detail() {
 #[test]
 fn status() {
     let status = StatusResponse {
+        namespaces: None,
         evacuations: Vec::new(),
         cluster: "iad".into(),
         cluster_id: 9,
@@ -536,13 +537,18 @@ fn dry_runs() {
 #[test]
 fn credentials_and_the_audit() {
     golden(
-        &CreateCredentialRequest { name: "ana".into(), role: "viewer".into(), ttl_seconds: None },
+        &CreateCredentialRequest {
+            name: "ana".into(),
+            role: "viewer".into(),
+            ..Default::default()
+        },
         &json!({"name": "ana", "role": "viewer", "ttl_seconds": null}),
     );
     let created =
         CreatedCredential { id: "01".into(), credential: "cwo1_01_02".into(), expires_at: 7 };
     golden(&created, &json!({"id": "01", "credential": "cwo1_01_02", "expires_at": 7}));
     let listed = CredentialInfo {
+        namespaces: None,
         name: "ana".into(),
         id: Some("01".into()),
         role: "viewer".into(),

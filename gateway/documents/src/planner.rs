@@ -93,11 +93,12 @@ impl DocumentBatch {
 
     /// Compares each document of a valid batch with `catalog`, as a dry run reports it.
     pub fn into_results(self, catalog: Arc<Catalog>) -> impl Iterator<Item = AppliedDocument> {
-        self.documents.into_iter().filter_map(move |entry| {
-            let errors = &mut FieldErrors::new(0);
-            let (kind, envelope) = read_envelope(entry.document.decode(errors)?, errors)?;
-            kind.compare(&catalog, &envelope)
-        })
+        self.documents.into_iter().filter_map(move |entry| entry.compare(&catalog))
+    }
+
+    /// The same before validation. It leaves out the documents that cannot be decoded.
+    pub fn preview(&self, catalog: &Catalog) -> impl Iterator<Item = AppliedDocument> {
+        self.documents.iter().filter_map(|entry| entry.compare(catalog))
     }
 
     fn run(
@@ -143,6 +144,12 @@ impl DocumentBatch {
 }
 
 impl BatchEntry {
+    fn compare(&self, catalog: &Catalog) -> Option<AppliedDocument> {
+        let errors = &mut FieldErrors::new(0);
+        let (kind, envelope) = read_envelope(self.document.decode(errors)?, errors)?;
+        kind.compare(catalog, &envelope)
+    }
+
     /// Returns the plan and the resulting spec, if the document can be decoded.
     fn plan(
         &self,

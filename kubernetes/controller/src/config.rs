@@ -59,6 +59,8 @@ pub struct ControllerConfig {
     pub defaults: causeway_model::Defaults,
     /// Whether backends of routes in other namespaces need a ReferenceGrant.
     pub reference_grants: GrantPolicy,
+    /// Whether teams get credentials for their own namespaces.
+    pub team_access: bool,
     /// Whether NetworkPolicies are enforced on calls through the mesh, or only reported.
     pub network_policies: causeway_model::AccessMode,
     /// The TCP port for the webhooks and for join requests.

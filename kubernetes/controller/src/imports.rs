@@ -235,6 +235,23 @@ impl ImportReconciler {
         Ok(is_taken)
     }
 
+    /// Deletes the slices that belong to none of `imports`. Their `ServiceImport` may be gone.
+    async fn delete_other_slices(
+        &self,
+        imports: &BTreeMap<String, ClusterSetImport>,
+    ) -> Result<(), ReconcileError> {
+        let ours = ListParams::default().labels(IMPORTED_LABEL);
+        for slice in Api::<EndpointSlice>::all(self.client.clone()).list_metadata(&ours).await? {
+            let namespace = slice.namespace().unwrap_or_default();
+            let import = slice.labels().get(IMPORT_NAME).map(|name| format!("{name}.{namespace}"));
+            if import.is_some_and(|import| !imports.contains_key(&import)) {
+                let slices = Api::<EndpointSlice>::namespaced(self.client.clone(), &namespace);
+                slices.delete(&slice.name_any(), &DeleteParams::default()).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Namespace and name of the Services created for imports.
     async fn derived_services(&self) -> Result<BTreeSet<ObjectKey>, ReconcileError> {
         let ours = ListParams::default().labels(IMPORTED_LABEL);
@@ -322,13 +339,10 @@ impl Reconcile for ImportReconciler {
                     &resource(),
                 );
                 imports.delete(&name, &DeleteParams::default()).await?;
-                let slices = Api::<EndpointSlice>::namespaced(self.client.clone(), &namespace);
-                let of_import =
-                    ListParams::default().labels(&format!("{IMPORTED_LABEL},{IMPORT_NAME}={name}"));
-                slices.delete_collection(&DeleteParams::default(), &of_import).await?;
-                self.applied.remove(&service);
             }
         }
+        self.applied.retain(|service, _| services.contains_key(service));
+        self.delete_other_slices(&services).await?;
         // The remaining Services belong to imports that were removed or renamed.
         for key in derived {
             let namespace = &*key.namespace;

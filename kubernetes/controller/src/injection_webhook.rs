@@ -23,6 +23,9 @@ pub(crate) struct AdmissionRequest {
     #[serde(default)]
     pub(crate) namespace: String,
     pub(crate) object: Value,
+    /// Null unless it is an update.
+    #[serde(default)]
+    pub(crate) old_object: Value,
     #[serde(default)]
     dry_run: bool,
 }
@@ -33,7 +36,7 @@ pub(crate) fn review(
     settings: &InjectionSettings,
     events: &EventRecorder,
 ) -> Value {
-    let AdmissionRequest { uid, namespace, object, dry_run } = review.request;
+    let AdmissionRequest { uid, namespace, object, dry_run, .. } = review.request;
     let mut pod = object.clone();
     let warn = |reason: &str, message: &str| {
         if !dry_run {

@@ -7,6 +7,7 @@
 //! | which services pods serve | `pods.rs` computes, `assignments.rs` watches and sends |
 //! | sidecar injection | `injection_webhook.rs`, `admission_cache.rs`, `webhook_certificate.rs` |
 //! | join tokens for additional gateways | `gateway_join.rs` |
+//! | the admin API for teams | `team_access.rs` |
 //! | the gateway's addresses for other clusters | `external_addresses.rs` |
 //! | imported services for pods without sidecars | `imports.rs`, `clusterset.rs` |
 //! | capture rules for unprivileged pods | `node_agent.rs` |
@@ -28,6 +29,7 @@ mod backup_secrets;
 mod clusterset;
 mod config;
 mod domain;
+mod dropped_fields;
 mod error_chain;
 mod events;
 mod external_addresses;
@@ -56,6 +58,8 @@ mod resources;
 mod retry;
 mod secrets;
 mod server;
+mod team_access;
+mod token_review;
 mod validating_webhook;
 mod webhook_certificate;
 

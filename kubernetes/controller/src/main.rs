@@ -101,6 +101,9 @@ struct ControllerRunArgs {
     /// Whether backends of routes in other namespaces need a ReferenceGrant
     #[arg(long, value_enum, default_value = "ignore")]
     reference_grants: GrantPolicy,
+    /// Give teams credentials for their own namespaces, and relay their connections
+    #[arg(long)]
+    team_access: bool,
     /// How NetworkPolicies apply to calls through the mesh: dry-run or enforce
     #[arg(long, default_value = "dry-run", value_parser = access_mode)]
     network_policies: AccessMode,
@@ -182,6 +185,7 @@ fn run(args: ControllerRunArgs) -> Result<(), ControllerError> {
         token_file: args.token_file,
         defaults: args.defaults,
         reference_grants: args.reference_grants,
+        team_access: args.team_access,
         ips: args.common.pod_ips.clone(),
         sidecar,
         persistent: args.persistent,

@@ -15,6 +15,8 @@ use crate::pending_restore::{self, WAIT_FILE};
 use crate::quota::QuotaRules;
 use crate::reconcile::LeaderContext;
 use crate::rejections::RejectionLog;
+use crate::team_access;
+use crate::token_review::TokenReviewer;
 use crate::webhook_certificate::CertificateManager;
 use crate::{assignments, clusterset, gateway_join, imports, leader, node_agent, quorum, server};
 use causeway_runtime::{
@@ -228,7 +230,7 @@ async fn start(
     let served = server::WebhookState {
         quotas: quotas.clone(),
         cache,
-        rate: gateway_join::JoinRateLimit::default(),
+        tokens: TokenReviewer::new(client.clone(), gateway_join::AUDIENCE),
         client: client.clone(),
         install: install.clone(),
         admin: admin.clone(),
@@ -239,10 +241,15 @@ async fn start(
     };
     let listener =
         bind_tcp("webhook (HTTPS)", "--webhook-port", all_addresses(config.webhook_port))?;
-    tasks.spawn_critical(
-        "webhook",
-        serve_https(listener, tls, server::router(served), stop.clone()),
-    );
+    let mut routes = server::router(served);
+    if config.team_access {
+        routes = routes.merge(team_access::router(
+            client.clone(),
+            admin.clone(),
+            config.reference_grants,
+        ));
+    }
+    tasks.spawn_critical("webhook", serve_https(listener, tls, routes, stop.clone()));
     spawn_until_stopped(&tasks, "events", sending);
     spawn_until_stopped(&tasks, "certificate", manager.run());
     spawn_until_stopped(

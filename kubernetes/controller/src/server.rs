@@ -3,11 +3,12 @@
 use crate::admin::GatewayAdminApi;
 use crate::admission_cache::AdmissionCache;
 use crate::events::EventRecorder;
-use crate::gateway_join::{self, AUDIENCE, JoinRateLimit};
+use crate::gateway_join::{self, AUDIENCE};
 use crate::gateway_startup::OVERLAY_PORT;
 use crate::injection_webhook::{self, AdmissionReview};
 use crate::install_scope::InstallScope;
 use crate::quota::QuotaRules;
+use crate::token_review::{RequestFailure, TokenReviewer};
 use crate::validating_webhook;
 use axum::extract::{DefaultBodyLimit, State};
 use axum::http::header::AUTHORIZATION;
@@ -41,13 +42,11 @@ pub(crate) struct WebhookState {
     pub(crate) agents: bool,
     pub(crate) quotas: QuotaRules,
     pub(crate) events: EventRecorder,
-    /// Rate limit for join requests.
-    pub(crate) rate: JoinRateLimit,
+    /// For the tokens of joining gateways.
+    pub(crate) tokens: TokenReviewer,
     /// The mesh cluster's pin, once the gateway has provided it.
     pub(crate) pin: watch::Receiver<Option<String>>,
 }
-
-type WebhookFailure = (StatusCode, String);
 
 pub(crate) fn router(state: WebhookState) -> Router {
     Router::new()
@@ -61,7 +60,7 @@ pub(crate) fn router(state: WebhookState) -> Router {
 async fn inject(
     State(state): State<Arc<WebhookState>>,
     Json(review): Json<AdmissionReview>,
-) -> Result<Json<Value>, WebhookFailure> {
+) -> Result<Json<Value>, RequestFailure> {
     let pin = state.pin.borrow().clone();
     let pin = pin.ok_or((
         StatusCode::SERVICE_UNAVAILABLE,
@@ -102,7 +101,7 @@ async fn validate(
 async fn join(
     State(state): State<Arc<WebhookState>>,
     headers: HeaderMap,
-) -> Result<String, WebhookFailure> {
+) -> Result<String, RequestFailure> {
     let bearer =
         headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
     let Some(bearer) = bearer else {
@@ -112,7 +111,7 @@ async fn join(
         );
         return Err((StatusCode::UNAUTHORIZED, message));
     };
-    gateway_join::token(&state.client, &state.install, &state.admin, &state.rate, bearer).await
+    gateway_join::token(&state.install, &state.admin, &state.tokens, bearer).await
 }
 
 /// Polls the pin and drops `ready` once there is one.

@@ -4,11 +4,13 @@
 //! exists are admitted with a warning, because objects arrive in any order.
 
 use crate::admin::{GatewayAdminApi, GatewayAdminError};
+use crate::dropped_fields::check_update;
 use crate::injection_webhook::{AdmissionReview, review_response};
 use crate::kinds::SourceKind;
 use crate::quota::QuotaRules;
 use crate::resources::{rejected, valid_document};
 use causeway_api::{ApplyProblem, ApplyResponse, DocumentError};
+use causeway_model::Defaults;
 use http::Method;
 use kube::core::DynamicObject;
 use serde_json::{Value, json};
@@ -28,7 +30,11 @@ pub(crate) async fn review(
             "uid": request.uid, "allowed": true, "warnings": warnings
         })
     };
-    let response = match validate_object(request.object, rules) {
+    let is_complete = match rules.defaults >= Defaults::V0_3 {
+        true => check_update(&request.old_object, &request.object),
+        false => Ok(()),
+    };
+    let response = match is_complete.and_then(|()| validate_object(request.object, rules)) {
         Ok(Some(document)) => allowed(warnings(admin, &document).await),
         Ok(None) => allowed(Vec::new()),
         Err(message) => {
@@ -73,7 +79,6 @@ async fn warnings(admin: &GatewayAdminApi, document: &Value) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use causeway_model::Defaults;
 
     fn rules(defaults: Defaults) -> QuotaRules {
         QuotaRules { platform: "mesh".into(), defaults }

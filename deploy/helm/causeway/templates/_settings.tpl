@@ -60,3 +60,11 @@ seccompProfile: { type: RuntimeDefault }
 {{- end -}}
 {{- $value -}}
 {{- end }}
+
+{{/* The groups whose members may use the CLI for their own namespaces, as JSON; empty if none. */}}
+{{- define "causeway.teamGroups" -}}
+{{- if eq (include "causeway.defaults" .) "0.3" -}}
+{{- $groups := dig "groups" (list "system:authenticated") (.Values.teamAccess | default dict) -}}
+{{- with $groups }}{{ toJson . }}{{ end -}}
+{{- end -}}
+{{- end -}}

@@ -73,6 +73,9 @@ rules:
   # Replaces pods that the webhook missed, and gateways that share a node.
   - { apiGroups: [""], resources: [pods/eviction], verbs: [create] }
   - { apiGroups: [authentication.k8s.io], resources: [tokenreviews], verbs: [create] }
+  {{- if include "causeway.teamGroups" . }}
+  - { apiGroups: [authorization.k8s.io], resources: [subjectaccessreviews], verbs: [create] }
+  {{- end }}
   # The ports of admission webhooks are not captured.
   - apiGroups: [admissionregistration.k8s.io]
     resources: [mutatingwebhookconfigurations, validatingwebhookconfigurations]

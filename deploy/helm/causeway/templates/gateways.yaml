@@ -192,6 +192,9 @@ spec:
             {{- with include "causeway.defaults" . }}
             - --defaults={{ . }}
             {{- end }}
+            {{- if include "causeway.teamGroups" . }}
+            - --team-access
+            {{- end }}
             {{- if .Values.requireReferenceGrants }}
             - --reference-grants=require
             {{- end }}

@@ -9,10 +9,11 @@ pub(super) use report::report;
 use crate::error::ApiError;
 use crate::extract::{JsonBody, parse_field, parse_identity};
 use crate::name_check::{NameChecker, NameKind};
-use axum::Json;
+use crate::scope::NamespaceScope;
 use axum::extract::State;
 use axum::http::header::HOST;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
+use axum::{Extension, Json};
 use causeway_api::{
     AccessRuleRef, AccessTestDecision, AccessTestRequest, AccessTestResponse, HttpTestRequest,
 };
@@ -27,6 +28,8 @@ use causeway_policy::{
 
 pub(super) async fn test_access(
     State(state): State<GatewayState>,
+    Extension(scope): Extension<NamespaceScope>,
+
     JsonBody(query): JsonBody<AccessTestRequest>,
 ) -> Result<Json<AccessTestResponse>, ApiError> {
     let caller = match query.from.parse() {
@@ -36,6 +39,7 @@ pub(super) async fn test_access(
         }
     };
     let (service, port) = parse_destination(&query.to)?;
+    scope.require_name(&service.to_string())?;
     let catalog = state.replica.catalog();
     let policy = inbound_policy(state.replica.node.cluster(), &catalog, &service);
     let (decision, message) = match &query.request {
@@ -47,7 +51,7 @@ pub(super) async fn test_access(
             explain_access(&policy, &caller, &service, &Operation::Request { port, request })
         }
     };
-    let names = NameChecker::new(&state);
+    let names = NameChecker::new(&state).within(&scope);
     let caller_unknown = if caller.is_authenticated() {
         names.check_caller(
             "from",
@@ -198,9 +202,13 @@ mod tests {
 
     async fn send(fixture: &Fixture, question: Value) -> Result<AccessTestResponse, ApiError> {
         let question = serde_json::from_value(question).unwrap();
-        test_access(State(fixture.state.clone()), JsonBody(question))
-            .await
-            .map(|Json(answer)| answer)
+        test_access(
+            State(fixture.state.clone()),
+            Extension(NamespaceScope::default()),
+            JsonBody(question),
+        )
+        .await
+        .map(|Json(answer)| answer)
     }
 
     async fn propose(fixture: &Fixture, command: impl Into<causeway_catalog::CommandBody>) {

@@ -4,7 +4,11 @@
 //! The registry stores a credential as a token that cannot be used to join
 //! ([`TokenKind::Operator`]). The `authorize` module verifies credentials.
 
-use crate::authorize::{AdminPrincipal, SHARED_NAME, format_credential, secret_hash, shared_token};
+use crate::authorize::temporary::{self, TemporaryCredential};
+use crate::authorize::{
+    AdminPrincipal, InitialCredential, SHARED_NAME, format_credential, secret_hash,
+    shared_credential, shared_token,
+};
 use crate::error::ApiError;
 use crate::extract::{AuditActor, JsonBody, PathParam, parse_field, seconds};
 use crate::name_check::NameKind;
@@ -21,11 +25,14 @@ use causeway_catalog::{
 use causeway_gateway_state::{ClusterReplica, GatewayState};
 use causeway_model::{Label, ReasonCode};
 use causeway_runtime::clock::unix_now;
+use std::collections::BTreeSet;
 
 /// Default credential lifetime: 90 days.
 const DEFAULT_TTL_SECS: u64 = 90 * 24 * 3600;
 /// Maximum credential lifetime: one year.
 const MAX_TTL_SECS: u64 = 366 * 24 * 3600;
+/// Maximum number of namespaces of a limited credential.
+const MAX_NAMESPACES: usize = 64;
 
 pub(super) async fn list(State(state): State<GatewayState>) -> Json<Vec<CredentialInfo>> {
     let catalog = state.replica.catalog();
@@ -37,13 +44,14 @@ pub(super) async fn list(State(state): State<GatewayState>) -> Json<Vec<Credenti
         expires_at: None,
         state: CredentialState::Valid.into(),
         created_by: None,
+        namespaces: None,
     };
     let own = catalog.tokens().filter_map(|token| credential_to_api(token, now));
     Json(std::iter::once(shared).chain(own).collect())
 }
 
 fn credential_to_api(token: &TokenRecord, now: u64) -> Option<CredentialInfo> {
-    let TokenKind::Operator { name, role } = &token.kind else { return None };
+    let TokenKind::Operator { name, role, namespaces } = &token.kind else { return None };
     let state = match token.check(now) {
         Ok(()) => CredentialState::Valid,
         Err(_) if token.revoked => CredentialState::Revoked,
@@ -56,16 +64,31 @@ fn credential_to_api(token: &TokenRecord, now: u64) -> Option<CredentialInfo> {
         expires_at: Some(token.expires_at),
         state: state.into(),
         created_by: Some(token.created_by.clone()),
+        namespaces: namespaces.as_ref().map(|all| all.iter().map(Label::to_string).collect()),
     })
 }
 
 pub(super) async fn create(
     State(state): State<GatewayState>,
     actor: AuditActor,
+    Extension(initial): Extension<InitialCredential>,
     JsonBody(request): JsonBody<CreateCredentialRequest>,
 ) -> Result<Json<CreatedCredential>, ApiError> {
     let name: Label = parse_field("name", &request.name)?;
     let role: OperatorRole = parse_field("role", &request.role)?;
+    let namespaces = request.namespaces.as_deref().map(|all| parse_namespaces(all, role));
+    let namespaces = namespaces.transpose()?;
+    if request.temporary {
+        let limit = temporary::MAX_TTL_SECS;
+        let expires_at = unix_now() + seconds("ttl_seconds", request.ttl_seconds, limit, limit)?;
+        let missing = || ApiError::invalid("namespaces", "a temporary credential needs some");
+        let namespaces = namespaces.ok_or_else(missing)?;
+        // no stored credential has such a name
+        let name = format!("{name}.{}", namespaces.first().map_or("", Label::as_str));
+        let shared = shared_credential(&state.replica, &state.replica.catalog(), &initial.0);
+        let credential = TemporaryCredential { name, role, namespaces, expires_at }.sign(&shared);
+        return Ok(Json(CreatedCredential { id: "temporary".to_owned(), credential, expires_at }));
+    }
     let ttl = seconds("ttl_seconds", request.ttl_seconds, DEFAULT_TTL_SECS, MAX_TTL_SECS)?;
     let now = unix_now();
     if name.as_str() == SHARED_NAME
@@ -78,7 +101,7 @@ pub(super) async fn create(
     let id: TokenId = rand::random::<[u8; 8]>().into();
     let secret: [u8; 32] = rand::random();
     let expires_at = now + ttl;
-    let kind = TokenKind::Operator { name: name.clone(), role };
+    let kind = TokenKind::Operator { name: name.clone(), role, namespaces };
     let verifier = secret_hash(&secret).into();
     propose_change(&state.replica, &actor, CreateToken { id, verifier, kind, uses: 1, expires_at })
         .await?;
@@ -88,6 +111,18 @@ pub(super) async fn create(
         credential: format_credential(id, &secret),
         expires_at,
     }))
+}
+
+fn parse_namespaces(names: &[String], role: OperatorRole) -> Result<BTreeSet<Label>, ApiError> {
+    if role == OperatorRole::Admin {
+        let cause = "the role admin concerns the whole cluster: use viewer or operator";
+        return Err(ApiError::invalid("namespaces", cause));
+    }
+    if !(1..=MAX_NAMESPACES).contains(&names.len()) {
+        let cause = format!("{} are listed: list 1 to {MAX_NAMESPACES}", names.len());
+        return Err(ApiError::invalid("namespaces", cause));
+    }
+    names.iter().map(|name| parse_field("namespaces", name)).collect()
 }
 
 /// Returns the valid credentials with this name.
@@ -142,8 +177,8 @@ async fn replace_shared(
             `causeway credential create NAME --role admin` and use that (--credential FILE)";
         return Err(ApiError::from_reason(ReasonCode::CredentialInUse, message));
     }
-    let kind =
-        TokenKind::Operator { name: parse_field("name", SHARED_NAME)?, role: OperatorRole::Admin };
+    let name = parse_field("name", SHARED_NAME)?;
+    let kind = TokenKind::Operator { name, role: OperatorRole::Admin, namespaces: None };
     // The next credential is derived from the ID. The verifier is random and matches no secret.
     let id: TokenId = rand::random::<[u8; 8]>().into();
     let verifier = rand::random::<[u8; 32]>().into();

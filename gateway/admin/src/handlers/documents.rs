@@ -16,6 +16,7 @@ use crate::extract::{
 use crate::name_check::NameChecker;
 use crate::propose::propose_change;
 use crate::request_limits::RequestWorker;
+use crate::scope::NamespaceScope;
 use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
@@ -61,6 +62,8 @@ fn normalize_not_found(mut error: ApiError) -> ApiError {
 
 pub(super) async fn list(
     State(state): State<GatewayState>,
+    Extension(scope): Extension<NamespaceScope>,
+
     Extension(worker): Extension<RequestWorker>,
     PathParam(kind): PathParam,
     QueryParams(query): QueryParams<ResourceQuery>,
@@ -68,19 +71,27 @@ pub(super) async fn list(
     let kind = require_kind(&kind)?;
     let limit = in_range("limit", query.limit, DEFAULT_PAGE_SIZE, MAX_PAGE_SIZE)?;
     let catalog = state.replica.catalog();
-    let names = kind.names(&catalog, query.after.as_deref(), limit)?;
+    let scanned = if scope.is_limited() { usize::MAX } else { limit };
+    let mut names = kind.names(&catalog, query.after.as_deref(), scanned)?;
+    names.retain(|name| scope.contains_key(kind, name));
+    names.truncate(limit);
     let next = names.get(limit - 1).cloned();
     let page = ResourcePage { revision: catalog.revision().0, items: Vec::new(), next };
     let items = names.into_iter().filter_map(move |name| kind.read(&catalog, &name).ok());
+    let items = items.filter(move |document| scope.contains_document(document));
     worker.respond_with_list(page, "items", items).await
 }
 
 pub(super) async fn show(
     State(state): State<GatewayState>,
+    Extension(scope): Extension<NamespaceScope>,
+
     Path((kind, name)): Path<(String, String)>,
 ) -> Result<Json<ResourceDocument>, ApiError> {
-    let document = require_kind(&kind)?.read(&state.replica.catalog(), &name);
-    document.map(Json).map_err(|error| normalize_not_found(error.into()))
+    let kind = require_kind(&kind)?;
+    let catalog = state.replica.catalog();
+    scope.require_stored(&catalog, kind, &name)?;
+    kind.read(&catalog, &name).map(Json).map_err(|error| normalize_not_found(error.into()))
 }
 
 pub(super) async fn remove(
@@ -90,6 +101,9 @@ pub(super) async fn remove(
     Path((kind, name)): Path<(String, String)>,
 ) -> Result<Json<EmptyResponse>, ApiError> {
     let kind = require_kind(&kind)?;
+    if operator.scope.is_limited() {
+        operator.scope.require_stored(&*state.replica.registry.current().await?, kind, &name)?;
+    }
     operator
         .require_role(role_for_kind(kind.name()), &format!("deleting {} {name}", kind.name()))?;
     let deleted = match kind.deletion(&name)? {
@@ -125,12 +139,14 @@ pub(super) async fn apply(
         is_cancelled: cancellation.0.clone(),
     };
     let needs_steps = !dry_run && operator.role > OperatorRole::Viewer;
+    let scope = operator.scope.clone();
     let planning = worker.run(move || {
+        scope.require_batch(&context.catalog, &batch)?;
         let plans = if needs_steps { batch.plan(&context) } else { batch.validate(&context) };
-        plans.map(|plans| (batch, plans))
+        plans.map(|plans| (batch, plans)).map_err(ApplyError::invalid_documents)
     });
-    let (batch, plans) = planning.await?.map_err(ApplyError::invalid_documents)?;
-    let names = NameChecker::with_pending(&state, batch.keys.clone());
+    let (batch, plans) = planning.await??;
+    let names = NameChecker::with_pending(&state, batch.keys.clone()).within(&operator.scope);
     let results = batch.into_results(catalog).map(move |mut result| {
         if let Some(spec) = &result.after {
             result.warnings = names.check_document(&result.kind, &result.name, spec);

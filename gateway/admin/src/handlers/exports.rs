@@ -7,8 +7,9 @@ use crate::extract::{
 };
 use crate::name_check::{NameChecker, NameKind};
 use crate::propose::propose_change;
-use axum::Json;
+use crate::scope::NamespaceScope;
 use axum::extract::State;
+use axum::{Extension, Json};
 use causeway_api::{
     ApiWarning, ConsistencyQuery, EmptyResponse, ExportInfo, ExportRequest, UnexportQuery,
 };
@@ -22,6 +23,8 @@ use std::collections::BTreeSet;
 
 pub(super) async fn list(
     State(state): State<GatewayState>,
+    Extension(scope): Extension<NamespaceScope>,
+
     QueryParams(query): QueryParams<ConsistencyQuery>,
 ) -> Result<Json<Vec<ExportInfo>>, ApiError> {
     let catalog = if query.consistent {
@@ -29,11 +32,14 @@ pub(super) async fn list(
     } else {
         state.replica.catalog()
     };
-    Ok(Json(catalog.exports().map(|export| export_to_api(&catalog, export)).collect()))
+    let own = catalog.exports().filter(|export| scope.contains_service(&export.service));
+    Ok(Json(own.map(|export| export_to_api(&catalog, export)).collect()))
 }
 
 pub(super) async fn put(
     State(state): State<GatewayState>,
+    Extension(scope): Extension<NamespaceScope>,
+
     actor: AuditActor,
     PathParam(service): PathParam,
     JsonBody(request): JsonBody<ExportRequest>,
@@ -41,6 +47,7 @@ pub(super) async fn put(
     let command =
         export_command(&service, &request, ServiceHandle(rand::random_range(1..=u64::MAX)))?;
     let service = command.service.clone();
+    scope.require_name(&service.to_string())?;
     let to = command.to.clone();
     if request.share && request.to.is_none() && request.cluster_selector.is_none() {
         return Ok(Json(share(&state, &actor, service).await?));
@@ -128,11 +135,14 @@ async fn current_export(
 
 pub(super) async fn delete(
     State(state): State<GatewayState>,
+    Extension(scope): Extension<NamespaceScope>,
+
     actor: AuditActor,
     PathParam(service): PathParam,
     QueryParams(query): QueryParams<UnexportQuery>,
 ) -> Result<Json<EmptyResponse>, ApiError> {
     let service: ServiceName = parse_field("service", &service)?;
+    scope.require_name(&service.to_string())?;
     let from: Option<ClusterName> = parse_optional_field("from", query.from.as_deref())?;
     let from = from.map(|cluster| BTreeSet::from([cluster]));
     propose_change(&state.replica, &actor, Unexport { service: service.clone(), from })

@@ -16,10 +16,11 @@ mod watch;
 use crate::error::ApiError;
 use crate::extract::{PathParam, QueryParams, parse_field, parse_optional_field};
 use crate::name_check::{NameChecker, NameKind};
-use axum::Json;
+use crate::scope::NamespaceScope;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
 use causeway_api::{ApiWarning, ServiceDetail, ServiceInfo, ServicePage, ServiceQuery};
 use causeway_catalog::CommandRefusal;
 use causeway_gateway_state::{ClusterReplica, GatewayState, WatchCursor};
@@ -36,9 +37,11 @@ const RESUME_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) async fn list(
     State(state): State<GatewayState>,
+    Extension(scope): Extension<NamespaceScope>,
+
     QueryParams(query): QueryParams<ServiceQuery>,
 ) -> Result<Response, ApiError> {
-    let filter = ServiceFilter::from_query(&query)?;
+    let filter = ServiceFilter::from_query(&query)?.limited_to(&scope);
     let resume: Option<WatchCursor> = parse_optional_field("resume", query.resume.as_deref())?;
     if !query.watch {
         if resume.is_some() {
@@ -49,7 +52,7 @@ pub(super) async fn list(
         }
         let page = page::page(&state, filter, PageRequest::from_query(&query)?).await?;
         let is_empty = page.services.is_empty() && page.next.is_none() && query.after.is_none();
-        let warnings = if is_empty { query_warnings(&state, &query) } else { Vec::new() };
+        let warnings = if is_empty { query_warnings(&state, &scope, &query) } else { Vec::new() };
         return Ok(Json(ServicePage { warnings, ..page }).into_response());
     }
     let pages = [
@@ -71,8 +74,12 @@ pub(super) async fn list(
 }
 
 /// Returns warnings for unknown names in a query that matched no service.
-fn query_warnings(state: &GatewayState, query: &ServiceQuery) -> Vec<ApiWarning> {
-    let names = NameChecker::new(state);
+fn query_warnings(
+    state: &GatewayState,
+    scope: &NamespaceScope,
+    query: &ServiceQuery,
+) -> Vec<ApiWarning> {
+    let names = NameChecker::new(state).within(scope);
     let one = query.name.as_ref().filter(|name| name.parse::<ServiceName>().is_ok());
     let named = [
         (NameKind::Service, "name", one),
@@ -101,18 +108,24 @@ async fn catch_up(replica: &ClusterReplica, position: WatchCursor) -> Result<(),
 
 pub(super) async fn show(
     State(state): State<GatewayState>,
+    Extension(scope): Extension<NamespaceScope>,
+
     PathParam(name): PathParam,
 ) -> Result<Json<ServiceDetail>, ApiError> {
     let name: ServiceName = parse_field("service", &name)?;
+    scope.require_name(&name.to_string())?;
     let found = detail::detail(&state, &name).await;
     Ok(Json(found.ok_or(CommandRefusal::ServiceUnknown { service: name })?))
 }
 
 pub(super) async fn resolve(
     State(state): State<GatewayState>,
+    Extension(scope): Extension<NamespaceScope>,
+
     PathParam(name): PathParam,
 ) -> Result<Json<ServiceInfo>, ApiError> {
     let name: ServiceName = parse_field("service", &name)?;
+    scope.require_name(&name.to_string())?;
     let found = service(&state, &name);
     Ok(Json(found.ok_or(CommandRefusal::ServiceUnknown { service: name })?))
 }

@@ -4,10 +4,11 @@
 use crate::error::ApiError;
 use crate::extract::{PathParam, QueryParams, parse_field, parse_optional_field};
 use crate::name_check::NameKind;
+use crate::scope::NamespaceScope;
 use crate::traffic::locality::{TransferSums, spills};
 use crate::traffic::{self, ClusterDirectory, OfferIndex, ServiceTotals};
-use axum::Json;
 use axum::extract::State;
+use axum::{Extension, Json};
 use causeway_api::locality::{LocalityQuery, LocalityResponse};
 use causeway_api::sidecars::SidecarInfo;
 use causeway_api::stats::{EdgeStats, EdgesResponse, ServiceActivity, StatsQuery, StatsResponse};
@@ -32,10 +33,15 @@ struct StatsSelection {
     namespace: Option<Label>,
     service: Option<ServiceName>,
     cluster: Option<String>,
+    scope: NamespaceScope,
 }
 
 impl StatsSelection {
-    fn parse(state: &GatewayState, query: StatsQuery) -> Result<Self, ApiError> {
+    fn parse(
+        state: &GatewayState,
+        scope: NamespaceScope,
+        query: StatsQuery,
+    ) -> Result<Self, ApiError> {
         if let Some(limit) = query.limit {
             return Err(ApiError::invalid("limit", format!("{limit}: only /v1/edges has a limit")));
         }
@@ -44,8 +50,10 @@ impl StatsSelection {
             let cause = format!("{window} s is out of range: use 2 to {MAX_WINDOW} s");
             return Err(ApiError::invalid("window", cause));
         }
-        let service = parse_optional_field("service", query.service.as_deref())?;
+        let service: Option<ServiceName> =
+            parse_optional_field("service", query.service.as_deref())?;
         if let Some(service) = &service {
+            scope.require_name(&service.to_string())?;
             require_service(&state.services, &state.telemetry, service)?;
         }
         if let Some(name) = &query.cluster
@@ -58,11 +66,20 @@ impl StatsSelection {
                 ApiError::from_reason(ReasonCode::LinkUnknown, format!("{name} is not linked"));
             return Err(error.with_unknown_name(NameKind::Cluster, name.as_str()));
         }
-        let namespace = parse_optional_field("namespace", query.namespace.as_deref())?;
-        Ok(Self { window, namespace, service, cluster: query.cluster })
+        let namespace: Option<Label> =
+            parse_optional_field("namespace", query.namespace.as_deref())?;
+        if let Some(namespace) = namespace.as_ref().filter(|name| !scope.contains(name.as_str())) {
+            return Err(scope.refusal(&format!("namespace {namespace}")));
+        }
+        Ok(Self { window, namespace, service, cluster: query.cluster, scope })
     }
 
     fn selects(&self, service: &ServiceName) -> bool {
+        self.scope.contains_service(service) && self.matches(service)
+    }
+
+    /// Whether the query asks for `service`, even if it is outside the scope.
+    fn matches(&self, service: &ServiceName) -> bool {
         self.service.as_ref().is_none_or(|selected| selected == service)
             && self.namespace.as_ref().is_none_or(|selected| selected == service.namespace())
     }
@@ -91,9 +108,11 @@ pub(super) fn require_service(
 
 pub(super) async fn list(
     State(state): State<GatewayState>,
+    Extension(scope): Extension<NamespaceScope>,
+
     QueryParams(query): QueryParams<StatsQuery>,
 ) -> Result<Json<StatsResponse>, ApiError> {
-    let selection = StatsSelection::parse(&state, query)?;
+    let selection = StatsSelection::parse(&state, scope, query)?;
     let totals = ServiceTotals::gather(&state, selection.window, PATIENCE).await;
     let work = move |state: &GatewayState| {
         let mut offers = OfferIndex::scan(&state.services, |name| selection.selects(name));
@@ -112,13 +131,16 @@ pub(super) async fn list(
 
 pub(super) async fn show(
     State(state): State<GatewayState>,
+    Extension(scope): Extension<NamespaceScope>,
+
     PathParam(name): PathParam,
     QueryParams(query): QueryParams<StatsQuery>,
 ) -> Result<Json<ServiceActivity>, ApiError> {
     let service: ServiceName = parse_field("service", &name)?;
-    let window = StatsSelection::parse(&state, StatsQuery { service: Some(name), ..query })?.window;
-    let totals = ServiceTotals::gather(&state, window, PATIENCE).await;
-    let work = move |state: &GatewayState| activity(state, &totals, &service, window);
+    let query = StatsQuery { service: Some(name), ..query };
+    let selection = StatsSelection::parse(&state, scope, query)?;
+    let totals = ServiceTotals::gather(&state, selection.window, PATIENCE).await;
+    let work = move |state: &GatewayState| activity(state, &totals, &service, &selection);
     Ok(Json(traffic::compute(&state, work).await))
 }
 
@@ -126,8 +148,9 @@ fn activity(
     state: &GatewayState,
     totals: &ServiceTotals,
     service: &ServiceName,
-    window: u32,
+    selection: &StatsSelection,
 ) -> ServiceActivity {
+    let window = selection.window;
     let telemetry = &state.telemetry;
     let names = ClusterDirectory::new(&state.replica);
     let mut offers = OfferIndex::scan(&state.services, |_| true);
@@ -135,8 +158,9 @@ fn activity(
     offers.load(&state.services, [service]);
     own.load(&state.services, [service]);
     let edges = |select: &dyn Fn(&EdgeKey) -> bool| {
+        let select = |key: &EdgeKey| select(key) && is_visible(state, &selection.scope, key);
         let mut edges = traffic::edges_where(&names, totals.edges(), &offers, select);
-        traffic::add_caller_services(&mut edges, &offers);
+        add_caller_services(&mut edges, &offers, &selection.scope);
         edges
     };
     let (history, recent) = traffic::history(telemetry, service);
@@ -160,10 +184,12 @@ fn activity(
 
 pub(super) async fn edges(
     State(state): State<GatewayState>,
+    Extension(scope): Extension<NamespaceScope>,
+
     QueryParams(mut query): QueryParams<StatsQuery>,
 ) -> Result<Json<EdgesResponse>, ApiError> {
     let limit = query.limit.take().unwrap_or(usize::MAX);
-    let selection = StatsSelection::parse(&state, query)?;
+    let selection = StatsSelection::parse(&state, scope, query)?;
     Ok(Json(traffic::compute(&state, move |state| select_edges(state, &selection, limit)).await))
 }
 
@@ -171,8 +197,8 @@ fn select_edges(state: &GatewayState, selection: &StatsSelection, limit: usize) 
     let mut offers = OfferIndex::scan(&state.services, |_| true);
     offers.load(&state.services, &selection.service);
     let select = |key: &EdgeKey| {
-        selection.selects(&key.service)
-            || offers.served_by(&key.caller).iter().any(|service| selection.selects(service))
+        let serves = || offers.served_by(&key.caller).iter().any(|own| selection.matches(own));
+        is_visible(state, &selection.scope, key) && (selection.matches(&key.service) || serves())
     };
     let sums = state.telemetry.edges(selection.window);
     let names = ClusterDirectory::new(&state.replica);
@@ -192,18 +218,33 @@ fn select_edges(state: &GatewayState, selection: &StatsSelection, limit: usize) 
         edges.truncate(limit);
     }
     edges.sort_by_cached_key(|e| (e.service.clone(), e.cluster.clone(), e.caller.clone()));
-    traffic::add_caller_services(&mut edges, &offers);
+    add_caller_services(&mut edges, &offers, &selection.scope);
     let gaps = traffic::series_gaps(&state.telemetry, selection.window);
     EdgesResponse { window_seconds: sums.seconds, edges, omitted, gaps }
 }
 
+/// Whether the service of an edge is in `scope`, or its caller is and runs in this cluster.
+fn is_visible(state: &GatewayState, scope: &NamespaceScope, key: &EdgeKey) -> bool {
+    let is_local = key.caller_cluster == state.replica.node.cluster().id;
+    scope.contains_service(&key.service) || (is_local && scope.contains_identity(&key.caller))
+}
+
+fn add_caller_services(edges: &mut [EdgeStats], offers: &OfferIndex, scope: &NamespaceScope) {
+    traffic::add_caller_services(&mut *edges, offers);
+    for edge in edges {
+        edge.caller_services.retain(|service| scope.contains_name(service));
+    }
+}
+
 pub(super) async fn locality(
     State(state): State<GatewayState>,
+    Extension(scope): Extension<NamespaceScope>,
+
     QueryParams(query): QueryParams<LocalityQuery>,
 ) -> Result<Json<LocalityResponse>, ApiError> {
     let LocalityQuery { window, namespace } = query;
     let query = StatsQuery { window, namespace, ..StatsQuery::default() };
-    let selection = StatsSelection::parse(&state, query)?;
+    let selection = StatsSelection::parse(&state, scope, query)?;
     Ok(Json(traffic::compute(&state, move |state| select_locality(state, &selection)).await))
 }
 
@@ -211,7 +252,8 @@ fn select_locality(state: &GatewayState, selection: &StatsSelection) -> Locality
     let sums = state.telemetry.edges(selection.window);
     let names = ClusterDirectory::new(&state.replica);
     let bytes =
-        TransferSums::read(&state.telemetry, selection.window, selection.namespace.as_ref());
+        TransferSums::read(&state.telemetry, selection.window, selection.namespace.as_ref())
+            .limited_to(&selection.scope);
     let mut response = LocalityResponse {
         window_seconds: sums.seconds,
         spills: spills(&names, &sums, |service| selection.selects(service)),
@@ -231,6 +273,9 @@ fn select_locality(state: &GatewayState, selection: &StatsSelection) -> Locality
     response
 }
 
-pub(super) async fn sidecars(State(state): State<GatewayState>) -> Json<Vec<SidecarInfo>> {
-    Json(traffic::compute(&state, |state| traffic::sidecars(state).collect()).await)
+pub(super) async fn sidecars(
+    State(state): State<GatewayState>,
+    Extension(scope): Extension<NamespaceScope>,
+) -> Json<Vec<SidecarInfo>> {
+    Json(traffic::compute(&state, move |state| traffic::sidecars(state, &scope).collect()).await)
 }

@@ -1,8 +1,9 @@
 //! `/v1/status`: summary of this gateway and its registry.
 
 use super::links::link_summary;
-use axum::Json;
+use crate::scope::NamespaceScope;
 use axum::extract::State;
+use axum::{Extension, Json};
 use causeway_api::{PacketTotals, RegistryInfo, StatusResponse};
 use causeway_forwarder::{DropReason, ForwarderTotals};
 use causeway_gateway_state::GatewayState;
@@ -10,7 +11,10 @@ use causeway_runtime::clock::unix_secs;
 use causeway_store::RegistryStatus;
 use causeway_wire::view::VersionInfo;
 
-pub(super) async fn show(State(state): State<GatewayState>) -> Json<StatusResponse> {
+pub(super) async fn show(
+    State(state): State<GatewayState>,
+    Extension(scope): Extension<NamespaceScope>,
+) -> Json<StatusResponse> {
     let (attached, workloads, imports) = {
         let live = state.workloads.read();
         let imports: usize = state.links.read().values().map(|peer| peer.imports.len()).sum();
@@ -42,10 +46,15 @@ pub(super) async fn show(State(state): State<GatewayState>) -> Json<StatusRespon
         services: catalog.services().len() as u64,
         imports: imports as u64,
         links: catalog.links().map(|link| link_summary(&state, link)).collect(),
-        evacuations: super::evacuations::current(&state),
+        // they name the services that they have harmed
+        evacuations: match scope.is_limited() {
+            true => Vec::new(),
+            false => super::evacuations::current(&state),
+        },
         federation: super::federation::view::describe(&state).summary(),
         packets: packets(&state.forwarder.totals()),
         svid_expires_at: unix_secs(node.svid().current().not_after()),
+        namespaces: scope.names(),
     })
 }
 

@@ -3,6 +3,7 @@
 use super::stats::require_service;
 use crate::error::ApiError;
 use crate::extract::{QueryParams, parse_optional_field};
+use crate::scope::NamespaceScope;
 use crate::traffic::{ClusterDirectory, caller_name, side_name};
 use axum::extract::State;
 use axum::http::{Method, StatusCode};
@@ -16,11 +17,15 @@ use data_encoding::HEXLOWER;
 
 pub(super) async fn poll(
     State(state): State<GatewayState>,
+    Extension(scope): Extension<NamespaceScope>,
+
     Extension(peers): Extension<ClusterPeers>,
     QueryParams(query): QueryParams<TapQuery>,
 ) -> Result<Json<TapPage>, ApiError> {
     let filter = parse_filter(&query)?;
-    if let (Some(service), None) = (&filter.service, query.after) {
+    if let (Some(service), None) = (&filter.service, query.after)
+        && scope.contains_service(service)
+    {
         require_service(&state.services, &state.telemetry, service)?;
     }
     let names = ClusterDirectory::new(&state.replica);
@@ -33,7 +38,9 @@ pub(super) async fn poll(
         let matching = events.filter(|logged| {
             let caller = logged.event.caller.as_ref();
             let is_caller = |part: &String| caller.is_some_and(|id| id.to_string().ends_with(part));
-            filter.matches(&logged.event) && filter.caller.as_ref().is_none_or(is_caller)
+            is_visible(&scope, logged)
+                && filter.matches(&logged.event)
+                && filter.caller.as_ref().is_none_or(is_caller)
         });
         let mut events: Vec<_> = matching.map(|logged| to_api(logged, own, &names)).collect();
         events.sort_by_key(|event| event.at_ms);
@@ -43,6 +50,12 @@ pub(super) async fn poll(
         ApiError::new(StatusCode::TOO_MANY_REQUESTS, ReasonCode::TooManyTaps, error.to_string())
     })?;
     Ok(Json(page))
+}
+
+/// Whether a workload in `scope` has made or served the call, or it went to a service there.
+fn is_visible(scope: &NamespaceScope, logged: &LoggedEvent) -> bool {
+    scope.contains_identity(&logged.identity)
+        || logged.event.service.as_ref().is_some_and(|service| scope.contains_service(service))
 }
 
 fn parse_filter(query: &TapQuery) -> Result<TapFilter, ApiError> {

@@ -1,17 +1,20 @@
 //! `/v1/tokens`: join tokens and link invites, as one list.
 
+mod permissions;
+
 use crate::authorize::AdminPrincipal;
 use crate::error::ApiError;
 use crate::extract::{AuditActor, JsonBody, PathParam, parse_field};
 use crate::join_tokens::{TokenSeed, addresses, mint, plan};
 use crate::name_check::NameChecker;
 use crate::propose::propose_change;
+use crate::scope::NamespaceScope;
 use axum::extract::State;
 use axum::{Extension, Json};
 use causeway_api::{ApiWarning, CreateTokenRequest, CreatedToken, EmptyResponse, TokenInfo};
 use causeway_catalog::{
-    Catalog, CommandRefusal, InviteId, InviteRecord, OperatorRole, RevokeInvite, RevokeToken,
-    ServiceDeclaration, TokenId, TokenKind, TokenRecord,
+    Catalog, CommandRefusal, InviteId, InviteRecord, RevokeInvite, RevokeToken, ServiceDeclaration,
+    TokenId, TokenKind, TokenRecord,
 };
 use causeway_gateway_state::{GatewayState, REGISTRY_NOT_RECEIVED, protocol_mismatch};
 use causeway_model::{PortSet, ReasonCode, ServicePort};
@@ -40,9 +43,7 @@ pub(super) async fn create(
         .map_err(|error| ApiError::from_reason(ReasonCode::NotReady, error))?;
     let fresh = TokenSeed { id: seal.new_token_id(), secret: rand::random(), now: unix_now() };
     let (token, mut command) = mint(&plan, &cluster, fingerprint, gateways, &fresh)?;
-    if matches!(command.kind, TokenKind::Gateway { .. }) {
-        operator.require_role(OperatorRole::Admin, "creating a token for a gateway")?;
-    }
+    permissions::authorize(&state, &operator, &command.kind)?;
     let mut warnings = Vec::new();
     if let TokenKind::Workload { services, .. } = &mut command.kind {
         let catalog = state.replica.catalog();
@@ -98,12 +99,17 @@ fn protocol_warnings(services: &[ServiceDeclaration], catalog: &Catalog) -> Vec<
     services.iter().flat_map(of_service).collect()
 }
 
-pub(super) async fn list(State(state): State<GatewayState>) -> Json<Vec<TokenInfo>> {
-    Json(tokens(&state.replica.catalog(), unix_now()))
+pub(super) async fn list(
+    State(state): State<GatewayState>,
+    Extension(scope): Extension<NamespaceScope>,
+) -> Json<Vec<TokenInfo>> {
+    Json(tokens(&state.replica.catalog(), &scope, unix_now()))
 }
 
 pub(super) async fn revoke(
     State(state): State<GatewayState>,
+    Extension(scope): Extension<NamespaceScope>,
+
     actor: AuditActor,
     PathParam(id): PathParam,
 ) -> Result<Json<EmptyResponse>, ApiError> {
@@ -111,6 +117,10 @@ pub(super) async fn revoke(
     let invite = InviteId(id.0);
     // The local replica may not have the token yet.
     let catalog = state.replica.registry.current().await?;
+    let is_own = |token: &TokenRecord| permissions::is_within(&scope, &token.kind);
+    if scope.is_limited() && !catalog.token(id).is_some_and(is_own) {
+        return Err(scope.refusal(&format!("token {id}")));
+    }
     match (catalog.token(id), catalog.invite(invite)) {
         (Some(TokenRecord { kind: TokenKind::Operator { name, .. }, .. }), _) => {
             let message =
@@ -153,11 +163,12 @@ fn imported_name_warnings(state: &GatewayState, kind: &TokenKind) -> Vec<ApiWarn
     services.iter().filter_map(warning).collect()
 }
 
-/// Returns all tokens and invites, oldest first. Admin credentials are listed separately.
-fn tokens(catalog: &Catalog, now: u64) -> Vec<TokenInfo> {
-    let joins =
-        catalog.tokens().filter_map(|token| Some((token.created_at, join_token(token, now)?)));
-    let invites = catalog.invites().map(|invite| (invite.created_at, link_token(invite, now)));
+/// Returns the tokens and invites in `scope`, oldest first. Credentials are listed separately.
+fn tokens(catalog: &Catalog, scope: &NamespaceScope, now: u64) -> Vec<TokenInfo> {
+    let joins = catalog.tokens().filter(|token| permissions::is_within(scope, &token.kind));
+    let joins = joins.filter_map(|token| Some((token.created_at, join_token(token, now)?)));
+    let invites = catalog.invites().filter(|_| !scope.is_limited());
+    let invites = invites.map(|invite| (invite.created_at, link_token(invite, now)));
     let mut all: Vec<(u64, TokenInfo)> = joins.chain(invites).collect();
     all.sort_by(|(a_at, a), (b_at, b)| (a_at, &a.id).cmp(&(b_at, &b.id)));
     all.into_iter().map(|(_, token)| token).collect()

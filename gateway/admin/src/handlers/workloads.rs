@@ -1,20 +1,25 @@
 //! `/v1/workloads`: the cluster's live workloads.
 
-use axum::Json;
+use crate::scope::NamespaceScope;
 use axum::extract::State;
+use axum::{Extension, Json};
 use causeway_api::WorkloadInfo;
 use causeway_gateway_state::GatewayState;
 use causeway_model::{Health, NodeId};
 use causeway_presence::WorkloadRow;
 use std::sync::Arc;
 
-pub(super) async fn list(State(state): State<GatewayState>) -> Json<Vec<WorkloadInfo>> {
+pub(super) async fn list(
+    State(state): State<GatewayState>,
+    Extension(scope): Extension<NamespaceScope>,
+) -> Json<Vec<WorkloadInfo>> {
     // Hold the lock only while copying pointers.
     let rows: Vec<(Arc<WorkloadRow>, Vec<NodeId>)> = state
         .workloads
         .read()
         .presence
         .workloads()
+        .filter(|view| scope.contains_identity(&view.row.identity))
         .map(|view| (view.row.clone(), view.gateways))
         .collect();
     Json(rows.iter().map(|(row, gateways)| workload_to_api(row, gateways)).collect())

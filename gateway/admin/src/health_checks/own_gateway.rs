@@ -2,6 +2,7 @@
 
 use super::findings::{CheckFindings, local, set_age};
 use super::{Reason, certificates, company_ca, disk, host, rejected_objects};
+use crate::scope::NamespaceScope;
 use causeway_api::LocationKind;
 use causeway_api::diagnosis::CauseLocation;
 use causeway_gateway_state::{ClusterReplica, GatewayState};
@@ -30,7 +31,7 @@ pub(crate) fn check(state: &GatewayState) -> CheckFindings {
     set_age(found.add(reason, &here, certificates::gateway_svid(validity, wall_time)), expired_for);
     check_signing(&state.replica, &here, &mut found);
     // only the leading controller applies documents
-    rejected_objects::check(state, &mut found);
+    rejected_objects::check(state, &NamespaceScope::default(), &mut found);
 
     let paths = state.forwarder.paths().into_iter();
     let routes: Vec<_> =

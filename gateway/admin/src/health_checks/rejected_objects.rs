@@ -2,13 +2,15 @@
 
 use super::findings::{CheckFindings, cluster_wide};
 use super::{MAX_LISTED, Reason};
+use crate::scope::NamespaceScope;
 use causeway_api::LocationKind;
 use causeway_api::check::warning;
 use causeway_api::text::pluralize;
 use causeway_gateway_state::GatewayState;
 
-pub(super) fn check(state: &GatewayState, found: &mut CheckFindings) {
-    let rejected = state.platform.read().rejected.clone();
+pub(crate) fn check(state: &GatewayState, scope: &NamespaceScope, found: &mut CheckFindings) {
+    let mut rejected = state.platform.read().rejected.clone();
+    rejected.retain(|namespace, _| scope.contains(namespace));
     if rejected.is_empty() {
         return;
     }
@@ -21,8 +23,8 @@ pub(super) fn check(state: &GatewayState, found: &mut CheckFindings) {
         objects.examples.iter().take(each).map(move |example| format!("in {place}, {example}"))
     });
     let why = examples.take(MAX_LISTED).collect::<Vec<_>>().join("; ");
-    let fix = "correct or delete them; `kubectl get events -A --field-selector reason=Rejected` \
-        and their status have the errors";
+    let fix = "correct or delete them; `kubectl get events --field-selector reason=Rejected` in \
+        their namespace and their status have the errors";
     let cluster = cluster_wide(&state.replica, LocationKind::Cluster);
     found.add(Reason::RejectedObject, &cluster, warning("rejected objects", seen, why, fix));
 }

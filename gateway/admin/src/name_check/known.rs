@@ -204,8 +204,12 @@ impl KnownNames {
     /// Whether this cluster has the service. One without ports or identities is only a placeholder.
     pub(super) fn is_local(&self, name: &str) -> bool {
         let service = name.parse().ok().and_then(|name: ServiceName| self.catalog.service(&name));
-        service.is_some_and(|service| !service.is_placeholder())
-            || self.pending.contains(&("Service", name.to_owned()))
+        service.is_some_and(|service| !service.is_placeholder()) || self.is_pending("Service", name)
+    }
+
+    /// Whether that document is being applied.
+    pub(super) fn is_pending(&self, kind: &'static str, name: &str) -> bool {
+        self.pending.contains(&(kind, name.to_owned()))
     }
 
     fn is_backend(&self, name: &str) -> bool {

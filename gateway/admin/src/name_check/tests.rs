@@ -168,3 +168,19 @@ async fn callers_in_other_clusters_cause_no_warning() {
     }
     fixture.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_policy_for_a_port_that_its_service_lacks_gets_a_warning() {
+    let fixture = Fixture::start().await;
+    declare(&fixture, "db.shop:80,53/udp").await;
+    let warned = |ports: Value| {
+        let rules = json!([{ "action": "deny", "to": [{ "ports": ports }] }]);
+        let spec = json!({ "service": "db.shop", "rules": rules });
+        let found =
+            NameChecker::new(&fixture.state).check_document("AccessPolicy", "a.shop", &spec);
+        Vec::from_iter(found.into_iter().map(|warning| warning.name))
+    };
+    assert_eq!(warned(json!([80, "53/udp"])), [""; 0]);
+    assert_eq!(warned(json!([80, 8080])), ["8080"]);
+    fixture.stop().await;
+}

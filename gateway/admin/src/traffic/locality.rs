@@ -1,6 +1,7 @@
 //! The calls that left their zone or region, and the bytes between zones and regions.
 
 use super::names::ClusterDirectory;
+use crate::scope::NamespaceScope;
 use causeway_api::locality::{NamespaceBytes, SpillStats, TransferParty, TransferStats};
 use causeway_gateway_state::telemetry::{EdgeSums, TelemetryState};
 use causeway_model::{ClusterId, Label, ServiceName};
@@ -82,6 +83,14 @@ impl TransferSums {
             });
         }
         Self(all)
+    }
+
+    /// Keeps only the bytes from or to `scope`.
+    pub(crate) fn limited_to(mut self, scope: &NamespaceScope) -> Self {
+        let is_own =
+            |end: &TransferEnd| scope.contains(end.namespace.as_ref().map_or("", Label::as_str));
+        self.0.retain(|(key, _)| is_own(&key.caller) || is_own(&key.server));
+        self
     }
 
     /// What each namespace sent, the most first.

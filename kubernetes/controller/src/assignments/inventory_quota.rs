@@ -225,7 +225,8 @@ mod tests {
     }
 
     fn pod(namespace: &str, bytes: usize) -> Value {
-        json!({ "namespace": namespace, "account": "a", "node": "n", "labels": { "x": "x".repeat(bytes) } })
+        let labels = json!({ "x": "x".repeat(bytes) });
+        json!({ "namespace": namespace, "account": "a", "node": "n", "labels": labels })
     }
 
     /// What the gateway gets for this change of the inventory.

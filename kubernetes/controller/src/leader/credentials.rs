@@ -36,6 +36,7 @@ async fn renew(
         name: name.to_owned(),
         role: role.to_owned(),
         ttl_seconds: Some(TTL),
+        ..CreateCredentialRequest::default()
     };
     let created: CreatedCredential =
         leader.admin.call(Method::POST, "/v1/credentials", &request).await?;

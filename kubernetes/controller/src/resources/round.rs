@@ -288,9 +288,33 @@ impl ResourceReconciler {
                 }
                 Err(error) => return Err(error.into()),
             }
+            if kind == "Export" {
+                self.remove_placeholder(name).await?;
+            }
             *count += 1;
             self.record.mark_deleted(id.clone());
         }
         Ok(refusal)
+    }
+
+    /// Deletes the empty service that the export of an unknown one has created.
+    async fn remove_placeholder(&self, name: &str) -> Result<(), GatewayAdminError> {
+        if self.is_known_service(&DocumentId { kind: "Service".to_owned(), name: name.to_owned() })
+        {
+            return Ok(());
+        }
+        let path = format!("/v1/resources/Service/{name}");
+        let is_empty = |list: &Value| list.as_array().is_none_or(Vec::is_empty);
+        let removal = async {
+            let service: Value = self.admin.get(&path).await?;
+            if is_empty(&service["spec"]["ports"]) && is_empty(&service["status"]["identities"]) {
+                self.admin.send(Method::DELETE, &path, Vec::new()).await?;
+            }
+            Ok(())
+        };
+        match removal.await {
+            Err(GatewayAdminError::Refused { .. }) => Ok(()),
+            removed => removed,
+        }
     }
 }

@@ -63,7 +63,8 @@ fn generate(random: &mut StdRng, index: usize) -> (&'static str, Value) {
     let tier = any(&[json!("namespace"), json!("namespace"), json!("platform")]);
     let flag = any(&[json!(false), json!(false), json!(true)]);
     let ports = any(&[json!(["80/http"]), json!(["80/http", "80"]), json!(["65535/udp"])]);
-    let parent = json!({ "group": "", "kind": "Service", "name": "db", "namespace": any(&[json!("a"), json!("b")]) });
+    let target = any(&[json!("a"), json!("b")]);
+    let parent = json!({ "group": "", "kind": "Service", "name": "db", "namespace": target });
     let rules = json!([{ "action": "deny", "from": from }]);
     let all = [
         ("Service", json!({ "ports": ports })),

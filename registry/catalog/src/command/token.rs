@@ -1,9 +1,12 @@
 //! Join token commands.
 
 use crate::{TokenId, TokenVerifier};
-use causeway_model::{GatewayRole, Label, NodeId, PortSet, ServiceName, SpiffeId, WorkloadId};
+use causeway_model::{
+    GatewayRole, Label, NodeId, PortSet, ServiceName, Since, SpiffeId, WorkloadId,
+};
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::str::FromStr;
 
 /// A service that the holder of a token may serve.
@@ -69,6 +72,9 @@ pub enum TokenKind {
         name: Label,
         /// The credential's permissions.
         role: OperatorRole,
+        /// The namespaces that it is limited to, if it is.
+        #[serde(with = "Since::<5>")]
+        namespaces: Option<BTreeSet<Label>>,
     },
 }
 

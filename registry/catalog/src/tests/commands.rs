@@ -92,7 +92,8 @@ fn a_service_is_defined_before_anybody_may_serve_it_and_its_ports_change() {
 #[test]
 fn an_operator_credential_is_no_join_token() {
     let mut r = Replica::new();
-    let kind = TokenKind::Operator { name: parsed("ana"), role: OperatorRole::Admin };
+    let kind =
+        TokenKind::Operator { name: parsed("ana"), role: OperatorRole::Admin, namespaces: None };
     let credential = CreateToken { kind, ..token(1, "x", "x.x", "") };
     assert_eq!(
         CommandBody::from(credential.clone()).required_number(),

@@ -63,6 +63,7 @@ mod ingress;
 mod istio;
 #[path = "../../../../gateway/sessions/src/tests/kubernetes.rs"]
 mod kubernetes;
+mod limited_credentials;
 mod link_pause;
 mod links;
 mod load_balancing;

@@ -1,6 +1,7 @@
 //! `/v1/access/report`: what dry-run access policies would have refused, aggregated from the
 //! sidecar reports of every gateway in the cluster.
 
+use crate::scope::NamespaceScope;
 use axum::extract::State;
 use axum::{Extension, Json};
 use causeway_api::{AccessReport, DryRunPolicyInfo, DryRunRefusalInfo};
@@ -20,6 +21,8 @@ const MAX_REFUSALS: usize = 10_000;
 
 pub(crate) async fn report(
     State(state): State<GatewayState>,
+    Extension(scope): Extension<NamespaceScope>,
+
     Extension(peers): Extension<ClusterPeers>,
 ) -> Json<AccessReport> {
     let mut counts = Vec::new();
@@ -42,10 +45,11 @@ pub(crate) async fn report(
         service: service.to_string(),
         since: unix_now().saturating_sub(unchanged.min(counting).as_secs()),
     });
-    let policies = policies.collect();
+    let policies = policies.filter(|policy| scope.contains_name(&policy.service)).collect();
     drop(dry_runs);
     let all = merge_counts(now, counts);
-    let refusals = all.refusals(now).map(|refusal| refusal_to_api(&catalog, refusal)).collect();
+    let refusals = all.refusals(now).filter(|refusal| scope.contains_service(&refusal.service));
+    let refusals = refusals.map(|refusal| refusal_to_api(&catalog, refusal)).collect();
     Json(AccessReport { policies, refusals, others: all.others(), silent: unresponsive })
 }
 
@@ -115,7 +119,13 @@ mod tests {
     }
 
     async fn query_siblings(fixture: &Fixture) -> AccessReport {
-        report(State(fixture.state.clone()), Extension(fixture.peers.clone())).await.0
+        report(
+            State(fixture.state.clone()),
+            Extension(Default::default()),
+            Extension(fixture.peers.clone()),
+        )
+        .await
+        .0
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

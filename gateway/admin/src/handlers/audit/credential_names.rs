@@ -76,7 +76,11 @@ mod tests {
     #[test]
     fn credentials_are_shown_by_name() {
         let id = causeway_catalog::TokenId([7; 8]);
-        let kind = TokenKind::Operator { name: "ana".parse().unwrap(), role: OperatorRole::Viewer };
+        let kind = TokenKind::Operator {
+            name: "ana".parse().unwrap(),
+            role: OperatorRole::Viewer,
+            namespaces: None,
+        };
         let create = CommandBody::from(CreateToken {
             id,
             verifier: [0; 32].into(),

@@ -54,7 +54,18 @@ async fn read_json<T: serde::de::DeserializeOwned>(response: Response) -> T {
 async fn listed(fixture: &Fixture, kind: &str, query: ResourceQuery) -> ResourcePage {
     let state = State(fixture.state.clone());
     let worker = Extension(RequestWorker::unshared());
-    read_json(list(state, worker, PathParam(kind.into()), QueryParams(query)).await.unwrap()).await
+    read_json(
+        list(
+            state,
+            Extension(Default::default()),
+            worker,
+            PathParam(kind.into()),
+            QueryParams(query),
+        )
+        .await
+        .unwrap(),
+    )
+    .await
 }
 
 async fn applied(fixture: &Fixture, documents: &[Value]) -> Vec<AppliedDocument> {

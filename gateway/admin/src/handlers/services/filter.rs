@@ -3,6 +3,7 @@
 use super::pattern::ServiceNamePattern;
 use crate::error::ApiError;
 use crate::extract::{parse_field, parse_optional_field};
+use crate::scope::NamespaceScope;
 use causeway_api::{OfferHealth, OfferInfo, OfferOrigin, ServiceInfo, ServiceQuery};
 use causeway_model::{ClusterName, Label, ServiceName, ServicePort};
 
@@ -46,6 +47,10 @@ impl ServiceFilter {
             origin: query.origin,
             port: query.port.as_deref().map(port).transpose()?,
         })
+    }
+
+    pub(super) fn limited_to(self, scope: &NamespaceScope) -> Self {
+        Self { names: self.names.map(|pattern| pattern.limited_to(scope)), ..self }
     }
 
     /// Whether `name` matches the name pattern.

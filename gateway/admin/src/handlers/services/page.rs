@@ -120,7 +120,11 @@ impl PageCollector<'_> {
                 found.next = found.services.last().map(|last| last.name.clone());
                 break;
             }
-            if scan.scanned() >= MAX_SCANNED && !scan.is_done() {
+            // the cursor must not name a service of another team
+            let may_name =
+                |last| self.filter.names.iter().all(|it| it.scope.contains_service(last));
+            if scan.scanned() >= MAX_SCANNED && !scan.is_done() && scan.last().is_some_and(may_name)
+            {
                 found.next = scan.last().map(ToString::to_string);
                 break;
             }

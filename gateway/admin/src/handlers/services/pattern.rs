@@ -1,5 +1,6 @@
 //! Service name patterns and the range of names they can match.
 
+use crate::scope::NamespaceScope;
 use crate::wildcard::wildcard_matches;
 use causeway_model::{Label, ServiceName};
 use std::ops::Bound;
@@ -13,11 +14,13 @@ const MIN_LABEL: &str = "0";
 pub(super) struct ServiceNamePattern {
     service: String,
     namespace: String,
+    /// Names outside it never match.
+    pub(super) scope: NamespaceScope,
 }
 
 impl Default for ServiceNamePattern {
     fn default() -> Self {
-        Self { service: "*".into(), namespace: "*".into() }
+        Self { service: "*".into(), namespace: "*".into(), scope: NamespaceScope::default() }
     }
 }
 
@@ -38,7 +41,11 @@ impl FromStr for ServiceNamePattern {
             |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-*".contains(&byte);
         let is_valid = |part: &str| (1..=64).contains(&part.len()) && part.bytes().all(plain);
         if is_valid(service) && is_valid(namespace) {
-            Ok(Self { service: service.to_owned(), namespace: namespace.to_owned() })
+            Ok(Self {
+                service: service.to_owned(),
+                namespace: namespace.to_owned(),
+                ..Self::default()
+            })
         } else {
             Err(ServicePatternError(text.chars().take(160).collect()))
         }
@@ -52,8 +59,13 @@ impl ServiceNamePattern {
         fits.then(|| Self { namespace: namespace.as_str().to_owned(), ..self })
     }
 
+    pub(super) fn limited_to(self, scope: &NamespaceScope) -> Self {
+        Self { scope: scope.clone(), ..self }
+    }
+
     pub(super) fn matches(&self, name: &ServiceName) -> bool {
-        wildcard_matches(&self.namespace, name.namespace().as_str())
+        self.scope.contains_service(name)
+            && wildcard_matches(&self.namespace, name.namespace().as_str())
             && wildcard_matches(&self.service, name.service().as_str())
     }
 

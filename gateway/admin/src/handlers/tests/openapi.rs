@@ -21,7 +21,8 @@ certificates to verify it with (`ca`) and a credential. Send the credential in t
 
 Each operation names the lowest role that may use it. Lower roles get status 403. Applying changes
 needs `operator`. Changing Link and Attestor documents, and creating tokens for gateways and
-forwarders, needs `admin`.
+forwarders, needs `admin`. A credential that is limited to namespaces gets filtered lists, and
+status 403 for anything else outside them.
 
 Success has status 200. A failure has a 4xx or 5xx status, and a body with a stable `reason`. Later
 releases may add fields to responses.";

@@ -112,9 +112,41 @@ pub(super) const CHANGES: &[DefaultsChange] = &[
     DefaultsChange {
         since: Defaults::V0_3,
         name: "exits",
-        effect: "a sidecar that serves a host outside the mesh needs its egress policies to allow it",
+        effect: "a sidecar may only serve the outside hosts that its egress policies allow",
         preparation: "add those hosts to the egress policies of the exits",
         // only sidecars know where their servers are
+        affected: None,
+    },
+    // the next four depend on Kubernetes objects and on the settings of sidecars
+    DefaultsChange {
+        since: Defaults::V0_3,
+        name: "callers without a sidecar",
+        effect: "access policies treat the chart's proxies like such callers, and those for a \
+            namespace protect its sidecars' metrics; their requests lose the identity header",
+        preparation: "allow the proxies by their service account, set inbound.metrics-from, and \
+            declare only ports that speak plain HTTP as http or grpc",
+        affected: None,
+    },
+    DefaultsChange {
+        since: Defaults::V0_3,
+        name: "open connections",
+        effect: "a NetworkPolicy also ends the open connections that it denies",
+        preparation: "look for connections that are older than a policy that denies them",
+        affected: None,
+    },
+    DefaultsChange {
+        since: Defaults::V0_3,
+        name: "sole replicas",
+        effect: "a pod that lacks its sidecar is not evicted if it is the only ready replica",
+        preparation: "restart such workloads when `causeway check` lists them",
+        affected: None,
+    },
+    DefaultsChange {
+        since: Defaults::V0_3,
+        name: "team access",
+        effect: "Kubernetes users get credentials for their own namespaces, and only an admin can \
+            create a token for the ingress of a Gateway",
+        preparation: "to keep teams from the admin API, empty the chart value teamAccess.groups",
         affected: None,
     },
 ];

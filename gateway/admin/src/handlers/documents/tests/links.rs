@@ -36,8 +36,13 @@ async fn responses_never_contain_the_token() {
     // Once the link exists, its token is ignored.
     let done = applied(&fixture, &[document]).await;
     assert_eq!(done[0].action, ApplyAction::Configured);
-    let Json(shown) =
-        show(State(fixture.state.clone()), Path(("link".into(), "phx".into()))).await.unwrap();
+    let Json(shown) = show(
+        State(fixture.state.clone()),
+        Extension(Default::default()),
+        Path(("link".into(), "phx".into())),
+    )
+    .await
+    .unwrap();
     assert!(
         shown.spec.get(SECRET).is_none() && shown.status.contains_key("trustDomain"),
         "{shown:?}"

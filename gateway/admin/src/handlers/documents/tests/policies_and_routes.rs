@@ -21,7 +21,11 @@ async fn an_access_policy_is_created_updated_shown_and_deleted() {
     assert_eq!((changed[0].action, paths), (ApplyAction::Configured, vec!["spec.mode"]));
 
     let path = |name: &str| Path(("accesspolicies".to_owned(), name.to_owned()));
-    let shown = show(State(fixture.state.clone()), path("callers.shop")).await.unwrap().0;
+    let shown =
+        show(State(fixture.state.clone()), Extension(Default::default()), path("callers.shop"))
+            .await
+            .unwrap()
+            .0;
     let expected = json!({ "service": "orders.shop", "mode": "dry-run", "rules": rules });
     assert_eq!(
         (Value::Object(shown.spec), &shown.status["serviceKnown"]),
@@ -158,7 +162,11 @@ async fn a_route_is_created_updated_shown_and_deleted() {
     assert_eq!((changed[0].action, paths), (ApplyAction::Configured, vec!["spec.rules"]));
 
     let path = |name: &str| Path(("routes".to_owned(), name.to_owned()));
-    let shown = show(State(fixture.state.clone()), path("canary.shop")).await.unwrap().0;
+    let shown =
+        show(State(fixture.state.clone()), Extension(Default::default()), path("canary.shop"))
+            .await
+            .unwrap()
+            .0;
     assert_eq!(shown.spec["rules"][0]["backendRefs"][0]["weight"], 10);
 
     let rows = [
@@ -197,6 +205,10 @@ async fn a_route_is_created_updated_shown_and_deleted() {
         .await
         .is_ok()
     );
-    assert!(show(State(fixture.state.clone()), path("canary.shop")).await.is_err());
+    assert!(
+        show(State(fixture.state.clone()), Extension(Default::default()), path("canary.shop"))
+            .await
+            .is_err()
+    );
     fixture.stop().await;
 }
