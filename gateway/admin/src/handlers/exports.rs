@@ -8,6 +8,7 @@ use crate::extract::{
 use crate::name_check::{NameChecker, NameKind};
 use crate::propose::propose_change;
 use crate::scope::NamespaceScope;
+use crate::scope_checks::documents::require_document_share;
 use axum::extract::State;
 use axum::{Extension, Json};
 use causeway_api::{
@@ -48,6 +49,11 @@ pub(super) async fn put(
         export_command(&service, &request, ServiceHandle(rand::random_range(1..=u64::MAX)))?;
     let service = command.service.clone();
     scope.require_name(&service.to_string())?;
+    let catalog = state.replica.catalog();
+    // the export of an unknown service creates it
+    if scope.is_limited() && catalog.service(&service).is_none() {
+        require_document_share(&catalog, "Service", service.namespace().as_str(), 1)?;
+    }
     let to = command.to.clone();
     if request.share && request.to.is_none() && request.cluster_selector.is_none() {
         return Ok(Json(share(&state, &actor, service).await?));
