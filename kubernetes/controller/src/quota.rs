@@ -19,7 +19,7 @@ pub(crate) struct QuotaRules {
 }
 
 /// What one object needs of a limit.
-pub(crate) struct Demand<'a, K> {
+pub(crate) struct QuotaDemand<'a, K> {
     pub(crate) key: K,
     pub(crate) namespace: &'a str,
     pub(crate) cost: usize,
@@ -54,7 +54,7 @@ impl QuotaRules {
     pub(crate) fn excess<K>(
         &self,
         limit: SharedLimit<'_>,
-        demands: Vec<Demand<'_, K>>,
+        demands: Vec<QuotaDemand<'_, K>>,
     ) -> Vec<(K, String)> {
         let mut needed: BTreeMap<&str, usize> = BTreeMap::new();
         for demand in &demands {
@@ -62,7 +62,7 @@ impl QuotaRules {
         }
         let mut left = self.quotas(limit.total, &needed);
         let mut excess = Vec::new();
-        for Demand { key, namespace, cost } in demands {
+        for QuotaDemand { key, namespace, cost } in demands {
             let room = left.entry(namespace).or_default();
             if cost <= *room {
                 *room -= cost;
@@ -128,7 +128,7 @@ mod tests {
         demands: &[(&'static str, usize)],
     ) -> BTreeMap<&'static str, usize> {
         let rules = QuotaRules { platform: "mesh".into(), defaults };
-        let demand = |(key, &(namespace, cost))| Demand { key, namespace, cost };
+        let demand = |(key, &(namespace, cost))| QuotaDemand { key, namespace, cost };
         let excess = rules.excess(LIMIT, demands.iter().enumerate().map(demand).collect());
         let mut accepted = BTreeMap::new();
         for (index, (namespace, cost)) in demands.iter().enumerate() {

@@ -153,8 +153,10 @@ impl AssignedIngress {
         outside: &ServersByPort,
         defaults: Defaults,
     ) -> SubscribedService {
-        let own = self.own_view(&to.service, outside).filter(|_| !to.is_clusterset());
-        let Some(own) = own else {
+        if to.is_clusterset() {
+            return self.services.subscribe(to);
+        }
+        let Some(own) = self.own_view(&to.service, outside) else {
             return self.services.subscribe(to);
         };
         if defaults < Defaults::V0_3 {

@@ -167,9 +167,10 @@ fn imported_name_warnings(state: &GatewayState, kind: &TokenKind) -> Vec<ApiWarn
 fn tokens(catalog: &Catalog, scope: &NamespaceScope, now: u64) -> Vec<TokenInfo> {
     let joins = catalog.tokens().filter(|token| permissions::is_within(scope, &token.kind));
     let joins = joins.filter_map(|token| Some((token.created_at, join_token(token, now)?)));
-    let invites = catalog.invites().filter(|_| !scope.is_limited());
-    let invites = invites.map(|invite| (invite.created_at, link_token(invite, now)));
-    let mut all: Vec<(u64, TokenInfo)> = joins.chain(invites).collect();
+    let mut all: Vec<(u64, TokenInfo)> = joins.collect();
+    if !scope.is_limited() {
+        all.extend(catalog.invites().map(|invite| (invite.created_at, link_token(invite, now))));
+    }
     all.sort_by(|(a_at, a), (b_at, b)| (a_at, &a.id).cmp(&(b_at, &b.id)));
     all.into_iter().map(|(_, token)| token).collect()
 }

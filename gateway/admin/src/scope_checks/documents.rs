@@ -28,11 +28,15 @@ impl NamespaceScope {
         kind: &dyn StoredKind,
         name: &str,
     ) -> Result<(), ApiError> {
-        let is_own = || kind.read(catalog, name).ok().is_none_or(|it| self.contains_document(&it));
-        if !self.is_limited() || (self.contains_key(kind, name) && is_own()) {
+        if !self.is_limited() {
             return Ok(());
         }
-        Err(self.refusal(&format!("{} {name}", kind.name())))
+        let stored = kind.read(catalog, name);
+        let has_foreign_effect = stored.is_ok_and(|document| !self.contains_document(&document));
+        if !self.contains_key(kind, name) || has_foreign_effect {
+            return Err(self.refusal(&format!("{} {name}", kind.name())));
+        }
+        Ok(())
     }
 
     /// Refuses a batch that reaches beyond the scope or its quotas. This precedes validation, whose

@@ -5,7 +5,7 @@
 
 use crate::clusterset::ExportedServices;
 use crate::object_key::ObjectKey;
-use crate::quota::{Demand, QuotaRules, SharedLimit, namespace_of};
+use crate::quota::{QuotaDemand, QuotaRules, SharedLimit, namespace_of};
 use crate::rejections::RejectedObject;
 use causeway_api::AssignmentsRequest;
 use causeway_documents::JsonSize;
@@ -135,8 +135,9 @@ impl InventoryQuota {
             return BTreeMap::new();
         }
         let all = self.costs.iter();
-        let mut demands: Vec<_> =
-            all.map(|(key, (namespace, cost))| Demand { key, namespace, cost: *cost }).collect();
+        let mut demands: Vec<_> = all
+            .map(|(key, (namespace, cost))| QuotaDemand { key, namespace, cost: *cost })
+            .collect();
         demands.sort_by_key(|demand| demand.cost);
         let excess = self.rules.excess(INVENTORY, demands).into_iter();
         excess.map(|(id, message)| (id.clone(), message)).collect()
@@ -181,7 +182,7 @@ impl InventoryQuota {
                 continue;
             }
             let cost = cost(name, &description);
-            demands.push(Demand { key: name, namespace: namespace_of(name), cost });
+            demands.push(QuotaDemand { key: name, namespace: namespace_of(name), cost });
             descriptions.insert(name.clone(), description);
         }
         demands.sort_by_key(|demand| demand.cost);

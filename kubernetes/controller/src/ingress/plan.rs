@@ -10,7 +10,7 @@ use super::route_index::RouteIndex;
 use super::workload::{IngressWorkload, workload_key};
 use crate::kinds::SourceKind;
 use crate::object_key::ObjectKey;
-use crate::quota::{Demand, QuotaRules, SharedLimit};
+use crate::quota::{QuotaDemand, QuotaRules, SharedLimit};
 use crate::rejections::RejectedObject;
 use crate::resources::conditions::merged;
 use causeway_model::ingress::{IngressEntries, MAX_TOTAL_BYTES, total_size};
@@ -140,7 +140,7 @@ fn complete<'a>(
     for (&key, gateway) in gateways {
         let ingress = index.ingresses.entry(gateway.ingress.clone()).or_default();
         let others = gateway.complete(ingress, backends);
-        demands.push(Demand { key, namespace: &key.namespace, cost: total_size(&others) });
+        demands.push(QuotaDemand { key, namespace: &key.namespace, cost: total_size(&others) });
         entries.push((key, &gateway.ingress, others));
     }
     demands.sort_by_key(|demand| demand.cost);

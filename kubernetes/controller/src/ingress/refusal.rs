@@ -43,9 +43,11 @@ fn usable_match(one: &Value, ownership: GatewayOwnership) -> Option<Value> {
     let path = one["path"]["value"].as_str().unwrap_or_default();
     let prefix = json!({ "type": "PathPrefix", "value": literal_directory(path) });
     let has_own_path = !literal_directory(path).is_empty() || is_literal(path) && path.len() > 1;
-    let by_path = [json!({ "path": one["path"] }), json!({ "path": prefix })];
-    let by_path = by_path.into_iter().filter(|_| has_own_path).find(is_valid);
-    by_path.or((ownership == GatewayOwnership::Own).then(|| json!({})))
+    let candidates = [json!({ "path": one["path"] }), json!({ "path": prefix })];
+    if has_own_path && let Some(by_path) = candidates.into_iter().find(is_valid) {
+        return Some(by_path);
+    }
+    (ownership == GatewayOwnership::Own).then(|| json!({}))
 }
 
 fn is_valid(one: &Value) -> bool {

@@ -10,7 +10,7 @@ use super::listeners::{UnmetReason, condition};
 use super::objects::{CONTROLLER_NAME, ROUTE_KINDS, RouteObject};
 use super::routes::{RouteInput, RouteTranslation};
 use crate::object_key::ObjectKey;
-use crate::quota::{Demand, SharedLimit};
+use crate::quota::{QuotaDemand, SharedLimit};
 use crate::rejections::RejectedObject;
 use crate::resources::conditions::route_status;
 use crate::resources::object_status::ObjectStatus;
@@ -148,7 +148,7 @@ impl RouteIndex {
         if !ROUTES.is_far(self.known.values().map(|route| route.bytes).sum()) {
             let mut demands = Vec::new();
             for (key, route) in &self.known {
-                demands.push(Demand { key, namespace: &key.1.namespace, cost: route.bytes });
+                demands.push(QuotaDemand { key, namespace: &key.1.namespace, cost: route.bytes });
             }
             let created = |id| Some(objects.route(id)?.metadata.creation_timestamp.as_ref()?.0);
             demands.sort_by_cached_key(|demand| created(demand.key));
@@ -171,8 +171,10 @@ impl RouteIndex {
     /// The attached routes that are invalid or exceed their quota.
     pub(super) fn rejected(&self) -> impl Iterator<Item = RejectedObject> {
         self.known.iter().filter_map(|((kind, key), route)| {
-            let message =
-                route.rejection().filter(|_| !route.translation.attachments.is_empty())?;
+            if route.translation.attachments.is_empty() {
+                return None;
+            }
+            let message = route.rejection()?;
             Some(RejectedObject { kind: ROUTE_KINDS[*kind].kind, key: key.clone(), message })
         })
     }

@@ -4,11 +4,11 @@
 //! another namespace needs, and never reaches the registry.
 
 use super::ownership::{self, DocumentOrigins};
-use super::tracked_object::{KubeObjectId, TrackedObject, Validity};
+use super::tracked_object::{KubeObjectId, ObjectValidity, TrackedObject};
 use super::translate::{DocumentId, ObjectRejection, document_id};
 use crate::kinds::SOURCES;
 use crate::object_key::ObjectKey;
-use crate::quota::{Demand, QuotaRules, SharedLimit, namespace_of};
+use crate::quota::{QuotaDemand, QuotaRules, SharedLimit, namespace_of};
 use causeway_model::ServiceName;
 use std::collections::BTreeMap;
 
@@ -86,16 +86,16 @@ impl DocumentClaims {
         // earlier releases recorded invalid names too
         let has_name = id.1.namespace.is_empty() || document.name.parse::<ServiceName>().is_ok();
         let is_claimed = match validity {
-            Validity::Unused => return,
-            Validity::Valid => true,
-            Validity::Invalid(_) | Validity::Unresolved => {
+            ObjectValidity::Unused => return,
+            ObjectValidity::Valid => true,
+            ObjectValidity::Invalid(_) | ObjectValidity::Unresolved => {
                 has_name && recorded.contains_key(&document)
             }
         };
         let rejection = match (validity, self.owners.get(&document)) {
-            (Validity::Unresolved, _) => None,
+            (ObjectValidity::Unresolved, _) => None,
             (_, Some(first)) => Some(conflict(&document, first)),
-            (Validity::Invalid(rejection), None) => Some(rejection.clone()),
+            (ObjectValidity::Invalid(rejection), None) => Some(rejection.clone()),
             (_, None) => None,
         };
         self.rejections.extend(rejection.map(|rejection| (id.clone(), rejection)));
@@ -115,8 +115,11 @@ impl DocumentClaims {
         let mut excess = Vec::new();
         for document in order {
             let namespace = namespace_of(&document.name);
+            if rules.is_platform(namespace) {
+                continue;
+            }
             let stored = self.owners.get(document).and_then(|id| objects.get(id));
-            let Some(stored) = stored.filter(|_| !rules.is_platform(namespace)) else { continue };
+            let Some(stored) = stored else { continue };
             let counts = namespaces.entry(namespace).or_default();
             let target = stored.object.data["spec"]["service"].as_str().unwrap_or_default();
             let (most, what) = match document.kind.as_str() {
@@ -176,8 +179,8 @@ impl<'a> PolicyCounts<'a> {
     }
 }
 
-fn demand(document: &DocumentId, cost: usize) -> Demand<'_, &DocumentId> {
-    Demand { key: document, namespace: namespace_of(&document.name), cost }
+fn demand(document: &DocumentId, cost: usize) -> QuotaDemand<'_, &DocumentId> {
+    QuotaDemand { key: document, namespace: namespace_of(&document.name), cost }
 }
 
 fn owned(excess: Vec<(&DocumentId, String)>) -> Vec<(DocumentId, String)> {

@@ -2,7 +2,7 @@
 
 use super::claims::DocumentClaims;
 use super::conditions::ObjectOutcome;
-use super::tracked_object::{KubeObjectId, RESYNC_INTERVAL, Validity};
+use super::tracked_object::{KubeObjectId, ObjectValidity, RESYNC_INTERVAL};
 use super::translate::{DocumentId, document, document_id, spec};
 use super::{LIST_TIMEOUT, ResourceReconciler, apply, closed_targets, invitations};
 use crate::admin::GatewayAdminError;
@@ -91,7 +91,7 @@ impl ResourceReconciler {
         let now = Instant::now();
         let mut due: Vec<_> = self.objects.iter().filter(|(_, one)| one.due <= now).collect();
         due.retain(|(id, stored)| {
-            !matches!(stored.validity(&SOURCES[id.0], &self.quotas), Validity::Unresolved)
+            !matches!(stored.validity(&SOURCES[id.0], &self.quotas), ObjectValidity::Unresolved)
         });
         // a service must not be exported before its policies apply
         due.sort_by_key(|(id, stored)| (!SOURCES[id.0].kind.ends_with("Policy"), stored.due));

@@ -28,7 +28,7 @@ pub(super) type KubeObjectId = (usize, ObjectKey);
 
 /// What follows from an object alone.
 #[derive(Clone, Debug)]
-pub(super) enum Validity {
+pub(super) enum ObjectValidity {
     Valid,
     Invalid(ObjectRejection),
     /// A route whose references are not resolved yet.
@@ -42,7 +42,7 @@ pub(super) struct TrackedObject {
     pub(super) object: DynamicObject,
     /// The resolved route, once the objects that it refers to are listed.
     route: Option<ResolvedRoute>,
-    validity: OnceLock<Validity>,
+    validity: OnceLock<ObjectValidity>,
     /// When to apply it next, and the number of failed attempts.
     pub(super) due: Instant,
     attempts: u32,
@@ -103,13 +103,13 @@ impl TrackedObject {
     }
 
     /// It is computed once for each version of the object.
-    pub(super) fn validity(&self, source: &SourceKind, rules: &QuotaRules) -> &Validity {
+    pub(super) fn validity(&self, source: &SourceKind, rules: &QuotaRules) -> &ObjectValidity {
         self.validity.get_or_init(|| {
-            let Some(object) = self.resolved(source) else { return Validity::Unresolved };
+            let Some(object) = self.resolved(source) else { return ObjectValidity::Unresolved };
             match valid_document(source, &self.object, &object, rules) {
-                Ok(Some(_)) => Validity::Valid,
-                Ok(None) => Validity::Unused,
-                Err(rejection) => Validity::Invalid(rejection),
+                Ok(Some(_)) => ObjectValidity::Valid,
+                Ok(None) => ObjectValidity::Unused,
+                Err(rejection) => ObjectValidity::Invalid(rejection),
             }
         })
     }

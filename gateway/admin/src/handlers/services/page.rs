@@ -121,10 +121,11 @@ impl PageCollector<'_> {
                 break;
             }
             // the cursor must not name a service of another team
-            let may_name =
-                |last| self.filter.names.iter().all(|it| it.scope.contains_service(last));
-            if scan.scanned() >= MAX_SCANNED && !scan.is_done() && scan.last().is_some_and(may_name)
-            {
+            let is_cursor_visible = match (&self.filter.names, scan.last()) {
+                (Some(pattern), Some(last)) => pattern.scope.contains_service(last),
+                _ => false,
+            };
+            if scan.scanned() >= MAX_SCANNED && !scan.is_done() && is_cursor_visible {
                 found.next = scan.last().map(ToString::to_string);
                 break;
             }
