@@ -26,16 +26,17 @@ use tokio::time::timeout;
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Lets a few handshakes outlast an outage. Their clients may have sent calls with their last
-/// flight, and cannot know whether those were delivered.
-static LATE_HANDSHAKES: Semaphore = Semaphore::const_new(32);
-
-async fn with_handshake_timeout<F: Future + Unpin>(mut handshake: F) -> Result<F::Output, Elapsed> {
+/// Lets a handshake outlast an outage: its client may have sent calls with its last flight, and
+/// cannot know whether those were delivered. Late ones leave half of the `limit` of `peers` free.
+async fn with_handshake_timeout<F: Future + Unpin>(
+    mut handshake: F,
+    peers: &Semaphore,
+    limit: usize,
+) -> Result<F::Output, Elapsed> {
     let in_time = timeout(HANDSHAKE_TIMEOUT, &mut handshake).await;
-    if in_time.is_ok() {
+    if in_time.is_ok() || peers.available_permits() < limit / 2 {
         return in_time;
     }
-    let Ok(_permit) = LATE_HANDSHAKES.try_acquire() else { return in_time };
     timeout(MAX_SILENT_WAIT, handshake).await
 }
 
@@ -62,8 +63,10 @@ impl InboundProxy {
     }
 
     async fn handle_peer(self: Arc<Self>, endpoint: &OverlayEndpoint, incoming: Incoming) {
+        let limit = self.limits.max_connections as usize;
+        let handshake = Box::pin(self.handshake(incoming));
         let (connection, resuming) =
-            match with_handshake_timeout(Box::pin(self.handshake(incoming))).await {
+            match with_handshake_timeout(handshake, &self.peers, limit).await {
                 Ok(Ok(accepted)) => accepted,
                 Ok(Err(error)) => {
                     self.metrics.peer_refused(close_reason(&error));
@@ -217,5 +220,26 @@ impl InboundProxy {
         }
         drop(guard);
         pending().await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::future::join_all;
+
+    #[tokio::test(start_paused = true)]
+    async fn handshakes_outlast_an_outage_while_half_of_the_limit_is_free() {
+        const LIMIT: usize = 1000;
+        let peers = Semaphore::new(LIMIT);
+        for (started, expected) in [(200, 200), (LIMIT, LIMIT / 2)] {
+            let handshakes = (0..started).map(|_| async {
+                let _permit = peers.try_acquire().unwrap();
+                let outage = Box::pin(tokio::time::sleep(HANDSHAKE_TIMEOUT * 6));
+                with_handshake_timeout(outage, &peers, LIMIT).await
+            });
+            let finished = join_all(handshakes).await.into_iter().flatten().count();
+            assert_eq!(finished, expected);
+        }
     }
 }
