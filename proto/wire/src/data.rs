@@ -47,6 +47,9 @@ pub const RESET_NOTICES: u16 = 6;
 /// The first protocol version that supports [`StreamCredit`].
 pub const STREAM_CREDIT: u16 = 7;
 
+/// The first protocol version that supports [`OrderMarker`](crate::datagram::OrderMarker).
+pub const ORDER_MARKERS: u16 = 7;
+
 /// The limit of a stream before its first [`StreamCredit`], in bytes.
 pub const INITIAL_CREDIT: u64 = 32 << 10;
 /// The highest DSCP of background traffic. The range includes LE (1), CS1 (8) and AF11 to AF13.

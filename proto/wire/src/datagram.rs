@@ -13,6 +13,8 @@
 //! Larger payloads are sent as capsules of type 0. So is everything that the client sends before
 //! the server's reply, because a datagram could overtake the stream that announces its flow. Other
 //! capsule types are skipped.
+//!
+//! An [`OrderMarker`] keeps a flow's payloads in order when it changes between the two.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
@@ -26,7 +28,9 @@ pub const FLOW_PREFIX: usize = 2;
 pub const MAX_CAPSULE_HEAD: usize = 5;
 
 /// The DATAGRAM capsule type (RFC 9297 section 3.5).
-const DATAGRAM: u64 = 0;
+const DATAGRAM: u8 = 0;
+/// A private capsule type: a payload whose [`OrderMarker`] follows earlier DATAGRAM frames.
+const MARKED_DATAGRAM: u8 = 0x3c;
 
 /// Identifies a flow. The client picks an ID that is unique among the connection's open flows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -39,6 +43,9 @@ impl fmt::Display for FlowId {
 }
 
 impl FlowId {
+    /// Prefixes an [`OrderMarker`]. Only clients that send none give it to a flow.
+    pub const MARKER: Self = Self(u16::MAX);
+
     /// The prefix of this flow's DATAGRAM frames.
     #[inline]
     pub fn prefix(self) -> [u8; FLOW_PREFIX] {
@@ -53,6 +60,44 @@ impl FlowId {
         datagram.advance(FLOW_PREFIX);
         Some((flow, datagram))
     }
+}
+
+/// A DATAGRAM frame that stands in for capsules: the flow's first `capsules` come after its
+/// earlier frames, and before its later ones.
+///
+/// ```text
+/// 0xffff | flow id (2) | capsules (8)
+/// ```
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OrderMarker {
+    /// The flow.
+    pub flow: FlowId,
+    /// The number of payloads on its stream so far.
+    pub capsules: u64,
+}
+
+impl OrderMarker {
+    /// Encodes the whole frame.
+    pub fn to_frame(self) -> Bytes {
+        [&FlowId::MARKER.prefix()[..], &self.flow.prefix(), &self.capsules.to_be_bytes()]
+            .concat()
+            .into()
+    }
+
+    /// Decodes what follows [`FlowId::MARKER`]. `None` if it has another length.
+    pub fn decode(payload: Bytes) -> Option<Self> {
+        let (flow, count) = FlowId::split(payload)?;
+        Some(Self { flow, capsules: u64::from_be_bytes(count[..].try_into().ok()?) })
+    }
+}
+
+/// A payload on a flow's stream.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Capsule {
+    /// The UDP payload.
+    pub payload: Bytes,
+    /// Whether an [`OrderMarker`] was sent for it.
+    pub is_marked: bool,
 }
 
 /// A capsule encoding or decoding error.
@@ -72,17 +117,18 @@ impl CapsuleError {
     }
 }
 
-/// Appends `payload` to `out` as a capsule.
+/// Appends a capsule to `out`.
 ///
 /// # Errors
 /// The payload exceeds [`MAX_PAYLOAD`]. Nothing is appended.
-pub fn put_capsule(out: &mut BytesMut, payload: &[u8]) -> Result<(), CapsuleError> {
+pub fn put_capsule(out: &mut BytesMut, capsule: &Capsule) -> Result<(), CapsuleError> {
+    let Capsule { payload, is_marked } = capsule;
     let length = match u32::try_from(payload.len()) {
         Ok(length) if payload.len() <= MAX_PAYLOAD => length,
         _ => return Err(CapsuleError::Length(payload.len() as u64)),
     };
     out.reserve(MAX_CAPSULE_HEAD + payload.len());
-    out.put_u8(0);
+    out.put_u8(if *is_marked { MARKED_DATAGRAM } else { DATAGRAM });
     // The shortest varint encoding (RFC 9000 section 16).
     match (u8::try_from(length), u16::try_from(length)) {
         (Ok(length), _) if length < 1 << 6 => out.put_u8(length),
@@ -114,7 +160,7 @@ impl CapsuleDecoder {
     ///
     /// # Errors
     /// A capsule's length exceeds [`MAX_PAYLOAD`]. The rest of the stream is unreadable.
-    pub fn next_payload(&mut self) -> Result<Option<Bytes>, CapsuleError> {
+    pub fn next_capsule(&mut self) -> Result<Option<Capsule>, CapsuleError> {
         loop {
             let Some((kind, first)) = varint(&self.buffer) else { return Ok(None) };
             let rest = self.buffer.get(first..).unwrap_or_default();
@@ -126,8 +172,9 @@ impl CapsuleDecoder {
             }
             let mut capsule = self.buffer.split_to(end);
             capsule.advance(first + second);
-            if kind == DATAGRAM {
-                return Ok(Some(capsule.freeze()));
+            let is_marked = kind == u64::from(MARKED_DATAGRAM);
+            if is_marked || kind == u64::from(DATAGRAM) {
+                return Ok(Some(Capsule { payload: capsule.freeze(), is_marked }));
             }
         }
     }
@@ -164,14 +211,33 @@ mod tests {
         for piece in pieces {
             decoder.push(piece);
             loop {
-                match decoder.next_payload() {
-                    Ok(Some(payload)) => payloads.push(payload),
+                match decoder.next_capsule() {
+                    Ok(Some(capsule)) => payloads.push(capsule.payload),
                     Ok(None) => break,
                     Err(error) => return (payloads, Err(error)),
                 }
             }
         }
         (payloads, Ok(decoder.is_empty()))
+    }
+
+    fn plain(payload: &[u8]) -> Capsule {
+        Capsule { payload: Bytes::copy_from_slice(payload), is_marked: false }
+    }
+
+    #[test]
+    fn markers_and_marked_capsules_have_a_fixed_encoding() {
+        let marker = OrderMarker { flow: FlowId(0x0102), capsules: 3 };
+        assert_eq!(marker.to_frame()[..], [0xff, 0xff, 1, 2, 0, 0, 0, 0, 0, 0, 0, 3]);
+        assert_eq!(OrderMarker::decode(marker.to_frame().slice(2..)), Some(marker));
+        assert_eq!(OrderMarker::decode(marker.to_frame().slice(3..)), None);
+        let capsule = Capsule { is_marked: true, ..plain(&[9]) };
+        let mut stream = BytesMut::new();
+        put_capsule(&mut stream, &capsule).unwrap();
+        assert_eq!(stream[..], [0x3c, 1, 9]);
+        let mut decoder = CapsuleDecoder::new();
+        decoder.push(&stream);
+        assert_eq!(decoder.next_capsule(), Ok(Some(capsule)));
     }
 
     #[test]
@@ -193,12 +259,12 @@ mod tests {
         for length in [0, 1, 63, 64, 1400, 16_383, 16_384, 65_507, MAX_PAYLOAD] {
             let payload = vec![7; length];
             let mut stream = BytesMut::new();
-            put_capsule(&mut stream, &payload).unwrap();
+            put_capsule(&mut stream, &plain(&payload)).unwrap();
             assert!(stream.len() - length <= MAX_CAPSULE_HEAD);
             assert_eq!(read([&stream[..]]), (vec![Bytes::from(payload)], Ok(true)));
         }
         let mut stream = BytesMut::new();
-        let error = put_capsule(&mut stream, &vec![0; MAX_PAYLOAD + 1]).unwrap_err();
+        let error = put_capsule(&mut stream, &plain(&vec![0; MAX_PAYLOAD + 1])).unwrap_err();
         assert_eq!((error.reason(), stream.len()), ("capsule-length", 0));
     }
 
@@ -218,7 +284,7 @@ mod tests {
         ) {
             let mut stream = BytesMut::new();
             for payload in &payloads {
-                put_capsule(&mut stream, payload).unwrap();
+                put_capsule(&mut stream, &plain(payload)).unwrap();
             }
             let (got, end) = read(stream.chunks(step));
             prop_assert_eq!(got, payloads.into_iter().map(Bytes::from).collect::<Vec<_>>());

@@ -109,10 +109,11 @@ async fn admit(
     let unreachable = |error: io::Error| StreamRefusal::new(CloseCode::Internal, &error);
     let socket = Arc::new(UdpSocket::from_std(socket).map_err(unreachable)?);
     let counts = FlowCounters::new(inbound.metrics.udp.direction(TrafficDirection::Inbound));
-    let sink = Arc::new(FlowSink::new(FlowSocket::Connected(Arc::clone(&socket)), counts));
+    let application = FlowSocket::Connected(Arc::clone(&socket));
+    let sink = Arc::new(FlowSink::new(application, counts, &inbound.flows.budget));
     let taken = || violation(&format!("flow id {id} is already in use on this connection"));
     let slot = sidecar.flows.claim(id, &sink).ok_or_else(taken)?;
-    let uplink = FlowUplink::new(&sidecar.connection, slot.id);
+    let uplink = FlowUplink::new(&sidecar.connection, sidecar.protocol, slot.id);
     Ok(AdmittedFlow { socket, sink, slot, uplink, permits: [flow, descriptor] })
 }
 

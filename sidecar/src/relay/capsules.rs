@@ -114,10 +114,9 @@ async fn read(recv: &mut DataRecvStream, sink: &FlowSink) -> FlowEnd {
             Err(error) => return FlowEnd::of(error.into()),
         };
         decoder.push(&chunk);
-        let now = Instant::now();
         loop {
-            match decoder.next_payload() {
-                Ok(Some(payload)) => sink.deliver(&payload, now),
+            match decoder.next_capsule() {
+                Ok(Some(capsule)) => sink.receive_capsule(capsule).await,
                 Ok(None) => break,
                 Err(error) => {
                     tracing::debug!(%error, "the peer sent an invalid capsule");

@@ -169,12 +169,26 @@ async fn a_burst_arrives_completely() {
     for number in 0..50u8 {
         socket.send(&[&[number][..], &[7; 1399]].concat()).await.unwrap();
     }
-    // The order may differ, because datagrams can overtake payloads sent on the stream.
-    let mut answers = std::collections::BTreeSet::new();
-    for _ in 0..50 {
-        answers.insert(answer(&socket).await[0]);
+    for number in 0..50u8 {
+        assert_eq!(answer(&socket).await[0], number);
     }
-    assert_eq!(answers, (0..50).collect());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn payloads_keep_their_order_whatever_their_sizes() {
+    let (app, _) = udp_echo(b"").await;
+    let world = world(&[Some(app)], "").await;
+    let socket = caller(world.listen).await;
+    // Every sequence of six small, full and oversized payloads, each as one burst.
+    for sequence in 0..3_usize.pow(6) {
+        let sizes = [0, 1, 2, 3, 4, 5].map(|at| [1, 900, 3000][sequence / 3_usize.pow(at) % 3]);
+        for (number, size) in (0u8..).zip(sizes) {
+            socket.send(&vec![number; size]).await.unwrap();
+        }
+        for number in 0..6 {
+            assert_eq!(answer(&socket).await[0], number, "{sizes:?}");
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,8 +1,12 @@
 //! Delivers a flow's payloads to the application, and tracks the flow's activity.
 
+use super::ordering::ReorderBuffer;
+use super::outbox::OutboxBudget;
 use super::socket;
 use super::source::FlowReplySocket;
 use crate::metrics::{FlowCounters, UdpDropReason};
+use causeway_wire::datagram::Capsule;
+use parking_lot::Mutex;
 use std::io::{ErrorKind, Result};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -13,6 +17,8 @@ use tokio::sync::Notify;
 
 /// Consecutive refusals that end a flow whose application has replied before. It may be restarting.
 const MAX_REFUSALS: u32 = 3;
+/// How long a capsule waits for its marker, which may be lost.
+const MARKER_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The time of a flow's last traffic.
 #[derive(Debug)]
@@ -61,10 +67,13 @@ impl FlowSocket {
     }
 }
 
-/// Delivers payloads to the application. Never blocks.
+/// Delivers payloads to the application, in order.
 #[derive(Debug)]
 pub(crate) struct FlowSink {
     socket: FlowSocket,
+    order: Mutex<ReorderBuffer>,
+    /// Notified on each marker.
+    marked: Notify,
     pub(crate) activity: FlowActivity,
     pub(crate) counts: FlowCounters,
     /// Refusals since the last reply.
@@ -76,10 +85,12 @@ pub(crate) struct FlowSink {
 }
 
 impl FlowSink {
-    pub(crate) fn new(socket: FlowSocket, counts: FlowCounters) -> Self {
+    pub(crate) fn new(socket: FlowSocket, counts: FlowCounters, budget: &OutboxBudget) -> Self {
         let activity = FlowActivity::new(Instant::now());
         Self {
             socket,
+            order: Mutex::new(ReorderBuffer::new(budget)),
+            marked: Notify::new(),
             activity,
             counts,
             refusals: AtomicU32::new(0),
@@ -88,8 +99,40 @@ impl FlowSink {
         }
     }
 
-    /// Delivers a payload received at about `now`.
-    pub(crate) fn deliver(&self, payload: &[u8], now: Instant) {
+    /// Forgets the markers of an earlier attempt to open the flow.
+    pub(crate) fn restart_order(&self) {
+        self.order.lock().restart();
+    }
+
+    pub(super) fn receive_marker(&self, capsules: u64) {
+        self.order.lock().handle_marker(capsules);
+        self.marked.notify_one();
+    }
+
+    /// Takes a datagram received at about `now`. Never blocks.
+    pub(super) fn receive_datagram(&self, payload: &[u8], now: Instant) {
+        self.order.lock().handle_datagram(payload, |payload| self.deliver(payload, now));
+    }
+
+    /// Delivers a capsule after the datagrams that were sent before it.
+    pub(crate) async fn receive_capsule(&self, capsule: Capsule) {
+        let is_early = || !self.order.lock().is_capsule_due();
+        if capsule.is_marked && is_early() {
+            let marker = async {
+                while is_early() {
+                    self.marked.notified().await;
+                }
+            };
+            // boxed, because few flows need it
+            if Box::pin(tokio::time::timeout(MARKER_TIMEOUT, marker)).await.is_err() {
+                tracing::trace!("delivering a large datagram without its marker");
+            }
+        }
+        let now = Instant::now();
+        self.order.lock().handle_capsule(&capsule.payload, |payload| self.deliver(payload, now));
+    }
+
+    fn deliver(&self, payload: &[u8], now: Instant) {
         self.activity.touch(now);
         let mut sent = self.socket.send(payload);
         // the error belongs to an earlier payload, and this one was not sent

@@ -5,7 +5,7 @@ use super::socket::DATAGRAMS_PER_YIELD;
 use crate::metrics::{UdpDirectionMetrics, UdpDropReason};
 use bytes::Bytes;
 use causeway_transport::{Connection, ConnectionError};
-use causeway_wire::datagram::FlowId;
+use causeway_wire::datagram::{FlowId, OrderMarker};
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 use std::convert::Infallible;
@@ -43,10 +43,10 @@ impl FlowTable {
     /// datagrams of an ended flow do not reach a new one.
     pub(crate) fn allocate(&self, sink: &Arc<FlowSink>) -> Option<FlowSlot> {
         let mut open = self.open.lock();
-        if open.flows.len() > usize::from(u16::MAX) {
+        if open.flows.len() >= usize::from(FlowId::MARKER.0) {
             return None;
         }
-        while open.flows.contains_key(&open.next) {
+        while open.next == FlowId::MARKER.0 || open.flows.contains_key(&open.next) {
             open.next = open.next.wrapping_add(1);
         }
         let id = open.next;
@@ -126,10 +126,18 @@ impl OpenFlows {
             // a keep-alive
             return;
         }
-        let flow = FlowId::split(datagram)
-            .and_then(|(id, payload)| Some((self.flows.get(&id.0)?, payload)));
-        match flow {
-            Some((sink, payload)) => sink.deliver(&payload, now),
+        let Some((id, payload)) = FlowId::split(datagram) else {
+            return all.dropped(UdpDropReason::FlowUnknown);
+        };
+        match self.flows.get(&id.0) {
+            Some(sink) => sink.receive_datagram(&payload, now),
+            None if id == FlowId::MARKER => {
+                if let Some(marker) = OrderMarker::decode(payload)
+                    && let Some(sink) = self.flows.get(&marker.flow.0)
+                {
+                    sink.receive_marker(marker.capsules);
+                }
+            }
             // the flow has ended, since datagrams are sent only after acceptance
             None => all.dropped(UdpDropReason::FlowUnknown),
         }
@@ -169,6 +177,7 @@ mod tests {
         Arc::new(FlowSink::new(
             FlowSocket::Shared(Arc::new(FlowReplySocket::Port(socket)), to),
             counts,
+            &Default::default(),
         ))
     }
 
@@ -181,10 +190,10 @@ mod tests {
         assert_eq!((first.id, second.id), (FlowId(0), FlowId(1)));
         drop(first);
         assert_eq!(table.allocate(&sink).unwrap().id, FlowId(2));
-        table.open.lock().next = u16::MAX;
+        table.open.lock().next = u16::MAX - 1;
         let last = table.allocate(&sink).unwrap();
         let around = table.allocate(&sink).unwrap();
-        assert_eq!((last.id, around.id), (FlowId(u16::MAX), FlowId(0)));
+        assert_eq!((last.id, around.id), (FlowId(u16::MAX - 1), FlowId(0)));
         // ID 1 is still in use.
         assert_eq!(table.allocate(&sink).unwrap().id, FlowId(2));
         assert!(table.claim(FlowId(1), &sink).is_none());
@@ -197,7 +206,7 @@ mod tests {
         let table = FlowTable::default();
         let sink = sink(&UdpMetrics::default());
         let all: Vec<FlowSlot> = std::iter::from_fn(|| table.allocate(&sink)).collect();
-        assert_eq!(all.len(), 1 << 16);
+        assert_eq!(all.len(), (1 << 16) - 1);
         drop(all);
         assert!(table.open.lock().flows.is_empty());
     }

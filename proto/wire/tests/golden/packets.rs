@@ -5,7 +5,7 @@ use crate::values::cluster_id;
 use bytes::{Bytes, BytesMut};
 use causeway_model::{Epoch, NodeId, ServiceHandle, WorkloadId};
 use causeway_wire::cid::{Cid, CidKey, CidKeys};
-use causeway_wire::datagram::{CapsuleDecoder, FlowId, put_capsule};
+use causeway_wire::datagram::{Capsule, CapsuleDecoder, FlowId, put_capsule};
 use causeway_wire::envelope::{Envelope, MAX_HOPS};
 use causeway_wire::packet::PacketHeader;
 use causeway_wire::probe::*;
@@ -144,7 +144,8 @@ fn payloads() -> Vec<Sample> {
         same(&read, &Some((FlowId(0x1234), Bytes::from_static(b"payload"))))
     });
     // These payloads need a one-byte and a two-byte length.
-    let payloads = [vec![1; 3], vec![2; 64]];
+    let payloads = [vec![1; 3], vec![2; 64]]
+        .map(|payload| Capsule { payload: payload.into(), is_marked: false });
     let mut capsules = BytesMut::new();
     for payload in &payloads {
         put_capsule(&mut capsules, payload).unwrap();
@@ -153,8 +154,8 @@ fn payloads() -> Vec<Sample> {
         let mut decoder = CapsuleDecoder::new();
         decoder.push(bytes);
         for payload in &payloads {
-            let read = decoder.next_payload().map_err(|error| error.to_string())?;
-            same(&read, &Some(Bytes::copy_from_slice(payload)))?;
+            let read = decoder.next_capsule().map_err(|error| error.to_string())?;
+            same(&read, &Some(payload.clone()))?;
         }
         same(&decoder.is_empty(), &true)
     });

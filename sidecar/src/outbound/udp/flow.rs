@@ -14,14 +14,14 @@ use crate::quic_stream::{RelayEnd, RelayStream, StreamHalves};
 use crate::relay::{CapsuleWriter, FlowContext, FlowEnd, record_flow_end, relay_capsules};
 use crate::udp::{
     FlowKey, FlowOutbox, FlowSink, FlowSlot, FlowSocket, FlowUplink, OutboxBudget,
-    RetainedFlowReceiver, SentPayloads, queue_payload,
+    RetainedFlowReceiver, SentPayloads, queue_capsule,
 };
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use causeway_balance::EndpointFault;
 use causeway_model::ReasonCode;
 use causeway_transport::read_frame;
 use causeway_wire::data::{DataMessage, FlowStart, MAX_STREAM_HEADER, StreamHeader};
-use causeway_wire::datagram::{FLOW_PREFIX, FlowId};
+use causeway_wire::datagram::{Capsule, FLOW_PREFIX, FlowId};
 use causeway_wire::{CloseCode, CodecError, Message};
 use std::convert::Infallible;
 use std::future::pending;
@@ -59,7 +59,7 @@ impl OutboundFlow {
     /// Creates a flow whose replies go to `socket`.
     pub(super) fn new(socket: FlowSocket, counts: FlowCounters, budget: &OutboxBudget) -> Self {
         Self {
-            sink: Arc::new(FlowSink::new(socket, counts)),
+            sink: Arc::new(FlowSink::new(socket, counts, budget)),
             outbox: FlowOutbox::new(budget, SentPayloads::Retain),
             forwarded: SetOnce::new(),
             link: OnceLock::new(),
@@ -77,7 +77,8 @@ impl OutboundFlow {
         match self.link.get() {
             Some(link) => link.send(framed, &self.outbox, counts),
             None => {
-                queue_payload(framed.get(FLOW_PREFIX..).unwrap_or_default(), &self.outbox, counts)
+                let payload = Bytes::copy_from_slice(framed.get(FLOW_PREFIX..).unwrap_or_default());
+                queue_capsule(Capsule { payload, is_marked: false }, &self.outbox, counts);
             }
         }
     }
@@ -241,6 +242,7 @@ impl StreamOpener for FlowOpener<'_> {
         let in_process = || failed(ReasonCode::PortUnknown, "an ingress serves no UDP".to_owned());
         let sidecar = peer.sidecar().ok_or_else(in_process)?;
         let full = || failed(ReasonCode::Overloaded, "all flow ids are in use".to_owned());
+        flow.sink.restart_order();
         let slot = sidecar.flows.allocate(&flow.sink).ok_or_else(full)?;
         let first = flow_header(header, slot.id)
             .map_err(|error| failed(error.reason(), error.to_string()))?;
@@ -264,7 +266,7 @@ impl StreamOpener for FlowOpener<'_> {
         // UDP tolerates duplicate payloads
         let retryable = true;
         check_reply(peer, reply, retryable)?;
-        flow.accept(FlowUplink::new(&sidecar.connection, slot.id));
+        flow.accept(FlowUplink::new(&sidecar.connection, sidecar.protocol, slot.id));
         Ok(OpenedFlow { stream, writer, lease, slot })
     }
 }

@@ -3,7 +3,7 @@
 
 use bytes::{Bytes, BytesMut};
 use causeway_wire::datagram::{
-    CapsuleDecoder, CapsuleError, FLOW_PREFIX, FlowId, MAX_PAYLOAD, put_capsule,
+    Capsule, CapsuleDecoder, CapsuleError, FLOW_PREFIX, FlowId, MAX_PAYLOAD, put_capsule,
 };
 use libfuzzer_sys::fuzz_target;
 
@@ -13,9 +13,9 @@ fuzz_target!(|stream: &[u8]| {
     let pieces = stream.chunk_by(|before, _| before % 32 != 0).flat_map(|piece| piece.chunks(32));
     assert_eq!(payloads(pieces), whole);
     let mut written = BytesMut::new();
-    for payload in &whole.0 {
-        assert!(payload.len() <= MAX_PAYLOAD);
-        put_capsule(&mut written, payload).expect("it was read");
+    for capsule in &whole.0 {
+        assert!(capsule.payload.len() <= MAX_PAYLOAD);
+        put_capsule(&mut written, capsule).expect("it was read");
     }
     assert_eq!(payloads(std::iter::once(&written[..])), (whole.0, Ok(true)));
     match FlowId::split(Bytes::copy_from_slice(stream)) {
@@ -27,13 +27,13 @@ fuzz_target!(|stream: &[u8]| {
 /// The payloads in a stream, and how it ended: in an error, between two capsules, or inside one.
 fn payloads<'a>(
     pieces: impl Iterator<Item = &'a [u8]>,
-) -> (Vec<Bytes>, Result<bool, CapsuleError>) {
+) -> (Vec<Capsule>, Result<bool, CapsuleError>) {
     let mut decoder = CapsuleDecoder::new();
     let mut payloads = Vec::new();
     for piece in pieces {
         decoder.push(piece);
         loop {
-            match decoder.next_payload() {
+            match decoder.next_capsule() {
                 Ok(Some(payload)) => payloads.push(payload),
                 Ok(None) => break,
                 Err(error) => return (payloads, Err(error)),
