@@ -6,6 +6,7 @@ use crate::output::{self, OutputFormat, Palette, TextTable};
 use anyhow::{Result, ensure};
 use causeway_api::API_VERSION;
 use causeway_api::egress::{EgressDestination, EgressResponse};
+use causeway_api::stats::StatsResponse;
 use causeway_model::{EgressPolicy, Label, route::Hostname};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -84,6 +85,9 @@ impl EgressSelection {
         if let Some(namespace) = &self.namespace {
             found.destinations.retain(|destination| destination.namespace == namespace.as_str());
             if found.destinations.is_empty() {
+                // fails for a namespace that the credential may not see
+                let stats = AdminRequest::get("/v1/stats");
+                api.get::<StatsResponse>(&stats.query("namespace", Some(namespace.as_str())))?;
                 super::traffic::warn_of_unknown_namespace(api, namespace.as_str());
             }
         }

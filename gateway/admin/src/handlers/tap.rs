@@ -18,7 +18,6 @@ use data_encoding::HEXLOWER;
 pub(super) async fn poll(
     State(state): State<GatewayState>,
     Extension(scope): Extension<NamespaceScope>,
-
     Extension(peers): Extension<ClusterPeers>,
     QueryParams(query): QueryParams<TapQuery>,
 ) -> Result<Json<TapPage>, ApiError> {
@@ -46,7 +45,7 @@ pub(super) async fn poll(
         events.sort_by_key(|event| event.at_ms);
         TapPage { events, skipped, next }
     };
-    state.telemetry.renew_tap(&peers, &filter).await.map_err(|error| {
+    state.telemetry.renew_tap(&peers, &filter, scope.names()).await.map_err(|error| {
         ApiError::new(StatusCode::TOO_MANY_REQUESTS, ReasonCode::TooManyTaps, error.to_string())
     })?;
     Ok(Json(page))

@@ -18,7 +18,7 @@ pub use own_load::OwnLoad;
 pub(crate) use own_load::run as measure_load;
 pub use query_threads::QueryThreads;
 pub(crate) use relay::run as run_relay;
-pub use taps::TooManyTaps;
+pub use taps::{TapOwner, TooManyTaps};
 
 use super::{ChangeFeed, ClusterReplica, StateChange};
 use crate::ClusterPeers;
@@ -297,8 +297,9 @@ impl TelemetryState {
         &self,
         peers: &ClusterPeers,
         filter: &TapFilter,
+        owner: TapOwner,
     ) -> Result<(), TooManyTaps> {
-        if self.taps.lock().renew(Instant::now(), filter)? {
+        if self.taps.lock().renew(Instant::now(), filter, owner)? {
             let taps = Taps { filters: vec![filter.clone()] };
             self.changes.notify(StateChange::Taps(Arc::new(taps.clone())));
             self.replica.tell_gateways(peers, taps.into()).await;
