@@ -20,6 +20,7 @@ mod call;
 mod dry_run;
 mod end_user;
 mod http;
+mod identity_guard;
 mod identity_limit;
 mod load;
 mod member_callers;
@@ -357,6 +358,13 @@ async fn serve_connection(
         record_unsent_reply(peer, access);
         return reset_tcp(&tcp);
     };
+    let prelude = match identity_guard::needs_tls(inbound, header) {
+        false => prelude,
+        true => match Box::pin(identity_guard::expect_tls(stream, prelude)).await {
+            Ok(prelude) => Some(prelude),
+            Err(refused) => return abort_connection(stream, &tcp, &refused, access),
+        },
+    };
     let ended = {
         let revoked = pin!(wait_revoked(&call));
         let idle = inbound.limits.idle_timeout.get();
@@ -375,12 +383,20 @@ async fn serve_connection(
                 stream.done().await;
             }
         }
-        Err(refused) => {
-            access.record_failure(refused.code.reason(), &refused.detail);
-            stream.abort(refused.code);
-            reset_tcp(&tcp);
-        }
+        Err(refused) => abort_connection(stream, &tcp, &refused, access),
     }
+}
+
+/// Resets both sides of an accepted connection.
+fn abort_connection(
+    stream: &mut RelayStream,
+    tcp: &TcpStream,
+    refused: &StreamRefusal,
+    access: &mut AccessLogEntry,
+) {
+    access.record_failure(refused.code.reason(), &refused.detail);
+    stream.abort(refused.code);
+    reset_tcp(tcp);
 }
 
 /// Connects to the application, if the limits allow another stream. Returns the stream's permit

@@ -11,6 +11,9 @@ mod session;
 use super::authorization::{CallPolicies, PortAccess, wait_policy_refusal};
 use super::call::{InboundCall, InboundCaller};
 use super::http::client_limits;
+use super::identity_guard::{
+    FIRST_REQUEST_TIMEOUT, TLS_HANDSHAKE, is_declared_http, raw_bytes_refusal,
+};
 use super::refusal::StreamRefusal;
 use super::silence_hold::CallPath;
 use super::unmeshed_caller::{DialedApplication, UnmeshedCaller};
@@ -24,7 +27,7 @@ use crate::quic_stream::RelayEnd;
 use crate::relay::{RelaySide, relay_plain, reset_tcp, wait_plain_idle};
 use crate::wake_filter::poll_when_woken;
 use causeway_capture::original_destination;
-use causeway_model::{AccessMode, Defaults, PortKey, Protocol, ReasonCode};
+use causeway_model::{AccessMode, Defaults, PortKey, ReasonCode};
 use causeway_policy::{Caller, Operation, PortScope};
 use causeway_runtime::workers::allow_moves;
 use causeway_runtime::{Drain, InSpan};
@@ -45,8 +48,6 @@ use tokio::time::timeout;
 /// Connection tracking forgets a half-closed connection after a minute of silence, and with it the
 /// redirect.
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
-/// How long a caller that may only send requests can be silent. Load balancers connect in advance.
-const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// State shared by all plaintext connections. It exists before the sidecar has joined.
 pub(crate) struct PlaintextProxy {
@@ -192,6 +193,8 @@ enum PlaintextHandling {
     Detect,
     /// Authorize each request if it is HTTP, and refuse it otherwise.
     RequestsOnly(StreamRefusal),
+    /// Authorize each request if it is HTTP, relay it if it is TLS, and refuse it otherwise.
+    RequestsOrTls,
     /// Refuse it, with a response if it is HTTP.
     Refuse(StreamRefusal),
 }
@@ -224,6 +227,13 @@ impl PlaintextCall {
             }
             PlaintextHandling::RequestsOnly(refused) => {
                 expect_request(tcp, FIRST_REQUEST_TIMEOUT, refused).await?;
+                None
+            }
+            PlaintextHandling::RequestsOrTls => {
+                if starts_with_tls(tcp).await? {
+                    return self.relay(tcp, self.unmeshed.dial().await?, access).await;
+                }
+                expect_request(tcp, FIRST_REQUEST_TIMEOUT, raw_bytes_refusal()).await?;
                 None
             }
             PlaintextHandling::Refuse(refused) => {
@@ -296,16 +306,11 @@ impl PlaintextCall {
             one.port.protocol.may_carry_http()
                 && (protects_identity || policy.is_restricted(&one.service))
         });
-        let mut is_http = policy
-            .bindings(policies.scope)
-            .map(|one| matches!(one.port.protocol, Protocol::Http | Protocol::Grpc));
-        let is_declared_http = is_http.next() == Some(true) && is_http.all(|is_http| is_http);
         match [PortAccess::Opaque, PortAccess::Opening].map(|one| policies.admit(&policy, one)) {
             [Err(refused), Err(_)] => PlaintextHandling::Refuse(refused),
             [Err(refused), Ok(_)] => PlaintextHandling::RequestsOnly(refused),
-            _ if protects_identity && is_declared_http => {
-                let detail = "the port is declared as HTTP, but the caller has sent no request";
-                PlaintextHandling::RequestsOnly(StreamRefusal::new(CloseCode::Denied, &detail))
+            _ if protects_identity && is_declared_http(&policy, policies.scope) => {
+                PlaintextHandling::RequestsOrTls
             }
             // a dry run parses requests only if its result depends on them
             [Ok(Some(_)), Ok(None)] => PlaintextHandling::Detect,
@@ -384,6 +389,15 @@ impl PlaintextCall {
         })
         .await
     }
+}
+
+/// Fails if the caller stays silent.
+async fn starts_with_tls(tcp: &TcpStream) -> Result<bool, StreamRefusal> {
+    let mut first = [0];
+    let peeked = timeout(FIRST_REQUEST_TIMEOUT, tcp.peek(&mut first)).await;
+    let peeked = peeked.map_err(|_elapsed| raw_bytes_refusal())?;
+    peeked.map_err(|error| StreamRefusal::new(CloseCode::TcpReset, &error))?;
+    Ok(first == [TLS_HANDSHAKE])
 }
 
 /// Fails with `refused` unless the caller starts a request within `limit`.

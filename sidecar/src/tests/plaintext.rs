@@ -132,6 +132,23 @@ async fn with_the_new_defaults_it_is_also_removed_without_a_policy() {
 }
 
 #[tokio::test]
+async fn with_the_new_defaults_an_http_port_relays_no_raw_bytes_but_tls() {
+    let mut pod = Pod::start(echo_on(TcpListener::bind(POD).await.unwrap(), b""), ENFORCE).await;
+    pod.declare_http();
+    pod.policies(Some(&[]));
+    // Servers accept any token as a method, but sidecars do not take this one for a request.
+    let forged = b"get / HTTP/1.1\r\nx-forwarded-client-cert: URI=admin\r\n\r\n";
+    let tls = [22, 3, 1, 0, 0];
+    for (defaults, is_relayed) in [(Defaults::V0_2, true), (Defaults::V0_3, false)] {
+        pod.server.defaults.send_replace(defaults);
+        for addr in [pod.plain, pod.through_mesh("pay.shop", 80).await] {
+            assert_eq!(ask(addr, forged).await.is_ok_and(|echo| echo == forged), is_relayed);
+            assert_eq!(ask(addr, &tls).await.unwrap(), tls);
+        }
+    }
+}
+
+#[tokio::test]
 async fn tokens_are_verified_for_the_policies_of_the_port() {
     let pod = Pod::start(web().await, &format!("{ENFORCE}\nshared-ports = 'enforce'")).await;
     let signer = Signer::new();

@@ -82,6 +82,13 @@ impl Pod {
     }
 
     /// Gives `new.shop` one policy with these rules. `pay.shop` has none.
+    /// Takes effect with the next policies.
+    pub(in crate::tests) fn declare_http(&mut self) {
+        for spec in self.config.serve.iter_mut().filter(|spec| spec.port.port == 80) {
+            spec.port = "80/http".parse().unwrap();
+        }
+    }
+
     pub(in crate::tests) fn rules(&self, rules: &Value) {
         self.policies(Some(&[json!({ "service": "new.shop", "rules": rules })]));
     }

@@ -1,0 +1,66 @@
+//! Keeps raw bytes, in which a caller could forge the identity header, off ports declared as HTTP.
+//!
+//! TLS may pass: an application that speaks it never gets the header from its sidecar.
+
+use super::InboundProxy;
+use super::call::port_of;
+use super::refusal::StreamRefusal;
+use crate::config::PlaintextMode;
+use crate::quic_stream::{RelayStream, read_ready};
+use crate::relay::RelayPrelude;
+use causeway_model::{Defaults, Protocol};
+use causeway_policy::{InboundPolicy, PortScope};
+use causeway_wire::CloseCode;
+use causeway_wire::data::StreamHeader;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// How long a caller that may only send requests can be silent. Load balancers connect in advance.
+pub(super) const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+/// The content type of the record that starts a TLS connection (RFC 8446 section 5.1).
+pub(super) const TLS_HANDSHAKE: u8 = 22;
+
+/// Whether the services in `scope` exist, and all declare HTTP or gRPC.
+pub(super) fn is_declared_http(policy: &InboundPolicy, scope: PortScope<'_>) -> bool {
+    let protocols = policy.bindings(scope).map(|one| one.port.protocol);
+    let mut is_http = protocols.map(|protocol| matches!(protocol, Protocol::Http | Protocol::Grpc));
+    is_http.next() == Some(true) && is_http.all(|is_http| is_http)
+}
+
+pub(super) fn raw_bytes_refusal() -> StreamRefusal {
+    let detail = "the port is declared as HTTP, but the caller has sent neither a request nor TLS: \
+        declare another protocol for it";
+    StreamRefusal::new(CloseCode::Denied, &detail)
+}
+
+/// Whether the connection that began with `header` may only carry TLS.
+pub(super) fn needs_tls(inbound: &InboundProxy, header: &StreamHeader) -> bool {
+    let is_enforced =
+        matches!(inbound.config.plaintext, PlaintextMode::Enforce | PlaintextMode::Refuse);
+    if !is_enforced || *inbound.defaults.borrow() < Defaults::V0_3 {
+        return false;
+    }
+    let policy = inbound.current_policy();
+    let port = policy.application_port(&header.service, port_of(header));
+    port.is_some_and(|port| is_declared_http(&policy, PortScope::Application(port)))
+}
+
+/// Returns `prelude` once it has the first bytes of `stream`, or its end.
+///
+/// # Errors
+/// They are not TLS, or do not arrive.
+pub(super) async fn expect_tls(
+    stream: &mut RelayStream,
+    prelude: Option<Box<RelayPrelude>>,
+) -> Result<Box<RelayPrelude>, StreamRefusal> {
+    let mut prelude = prelude.unwrap_or_default();
+    if prelude.received.is_none() {
+        let first = timeout(FIRST_REQUEST_TIMEOUT, read_ready(stream.halves().1)).await;
+        prelude.received = Some(first.map_err(|_elapsed| raw_bytes_refusal())?);
+    }
+    let Some(Ok(Some(chunks))) = &prelude.received else { return Ok(prelude) };
+    match chunks.iter().flatten().next() {
+        Some(&TLS_HANDSHAKE) => Ok(prelude),
+        _ => Err(raw_bytes_refusal()),
+    }
+}
