@@ -7,11 +7,11 @@ use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
 /// Prefix of all Causeway annotations.
-const PREFIX: &str = "causeway.mesh/";
+pub(crate) const PREFIX: &str = "causeway.mesh/";
 
 /// The annotations that are not sidecar settings, without their prefix, each with a hint for
 /// invalid values.
-const KNOWN: [(&str, &str); 11] = [
+pub(crate) const KNOWN: [(&str, &str); 11] = [
     ("inject", "expected enabled or disabled"),
     (
         "serve",

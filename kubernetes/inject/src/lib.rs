@@ -19,7 +19,7 @@ mod workloads;
 
 pub use config::LayeredConfig;
 pub use namespace::NamespaceSettings;
-pub use pod::inject_pod;
+pub use pod::{SIDECAR_CONTAINER, inject_pod};
 pub use probes::PROBE_HANDLERS;
 pub use profile::MeshProfile;
 pub use services::{ServiceManifest, port_protocol};

@@ -16,7 +16,8 @@ use crate::{
 use serde_json::{Map, Value, json};
 
 /// Name of the sidecar container.
-const SIDECAR_CONTAINER: &str = "causeway";
+/// The name of the sidecar's container.
+pub const SIDECAR_CONTAINER: &str = "causeway";
 const INIT_CONTAINER: &str = "causeway-init";
 /// Annotation that selects the default container for `kubectl exec` and `kubectl logs`.
 const DEFAULT_CONTAINER: &str = "kubectl.kubernetes.io/default-container";

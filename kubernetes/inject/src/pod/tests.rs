@@ -1,5 +1,7 @@
 //! Tests of the injected containers.
 
+mod locks;
+
 use super::*;
 
 fn add_to(mut pod: Value) -> (PodInjectionResult, Value) {
