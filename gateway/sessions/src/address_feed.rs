@@ -120,7 +120,7 @@ impl AddressFeed {
         // After the answers, so that an address that joins the mesh has no outdated one.
         let had_summary = std::mem::replace(&mut self.has_summary, true);
         let summary = match had_summary && !change.has_service_networks {
-            true => view.summary().changes(change.blocks.iter().copied(), change.has_node_ports),
+            true => view.summary().changes(change.blocks.iter().copied(), change.has_ports),
             false => view.summary().snapshot(),
         };
         messages.extend(summary.into_iter().map(Into::into));

@@ -109,6 +109,10 @@ pub struct PlatformInstance {
     /// Whether its sidecar accepts [`ServiceName::workload_ports`].
     #[serde(default)]
     pub accepts_any_port: bool,
+    /// Whether its sidecar has exited, or has not finished starting.
+    #[serde(default, with = "Since::<5>")]
+    #[schemars(with = "bool")]
+    pub is_stopped: bool,
 }
 
 /// A port of a node that leads to an instance on that node.

@@ -156,15 +156,20 @@ impl InboundPolicy {
 
     /// The application's UDP sockets at which some unauthenticated caller would be refused.
     pub fn restricted_udp(&self) -> BTreeSet<SocketAddr> {
-        let anyone = [Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()]
-            .map(Caller::unauthenticated);
         let is_restricted = |binding: &&PortBinding| {
-            let operation = Operation::Opaque { port: binding.port.key() };
-            let allows = |caller| self.decide(caller, &binding.service, &operation).is_allowed();
-            binding.port.protocol == Protocol::Udp && !anyone.iter().all(allows)
+            binding.port.protocol == Protocol::Udp
+                && !self.allows_every_address(&binding.service, binding.port.key())
         };
         let restricted = self.application.protecting().filter(is_restricted);
         restricted.map(|binding| binding.application).collect()
+    }
+
+    /// Whether all unauthenticated callers may send opaque data to `port` of `service`.
+    pub fn allows_every_address(&self, service: &ServiceName, port: PortKey) -> bool {
+        let anyone = [Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()]
+            .map(Caller::unauthenticated);
+        let operation = Operation::Opaque { port };
+        anyone.iter().all(|caller| self.decide(caller, service, &operation).is_allowed())
     }
 
     /// Whether the access policies of `service` have been received.

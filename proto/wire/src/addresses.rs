@@ -5,7 +5,9 @@
 
 mod summary;
 
-pub use summary::{AddressBlock, AddressFlags, AddressListing, AddressSummary, SummaryUpdate};
+pub use summary::{
+    AddressBlock, AddressFlags, AddressListing, AddressSummary, RestrictedUdp, SummaryUpdate,
+};
 
 use crate::codec::at_most;
 use crate::view::EndpointView;
@@ -23,6 +25,8 @@ pub const MAX_INSTANCE_ADDRESSES: usize = 8;
 
 /// Maximum number of closed ports of instances that a gateway reports.
 pub const MAX_CLOSED_SOCKETS: usize = 2048;
+/// Maximum number of entries in [`RestrictedUdp`] that a gateway sends.
+pub const MAX_RESTRICTED_UDP: usize = 1024;
 
 /// A question about an address.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -1,18 +1,21 @@
 //! The platform's objects, indexed by address, and the summary of those addresses.
 
+use crate::fair_share::fair_share;
 use crate::index::OwnerIndex;
 use causeway_model::inventory::{
     HostPortMapping, InventoryUpdate, NetworkSettings, PlatformInstance, PlatformNamespace,
     PlatformNode, PlatformService,
 };
 use causeway_model::{AccessMode, Label, ServiceName, SpiffeId, SpiffeRole, TrustDomain};
-use causeway_wire::addresses::{AddressFlags, AddressListing, AddressSummary};
+use causeway_wire::addresses::{
+    AddressFlags, AddressListing, AddressSummary, MAX_RESTRICTED_UDP, RestrictedUdp,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 /// What the mesh has for a service, whatever the platform says.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MeshOffers {
     /// A workload of this cluster serves it.
     pub local: bool,
@@ -20,6 +23,8 @@ pub struct MeshOffers {
     pub may_be_served: bool,
     /// Calls can go elsewhere: to another cluster, or by a route to another service.
     pub elsewhere: bool,
+    /// Its UDP ports that access policies close to plaintext.
+    pub restricted_udp: Vec<u16>,
 }
 
 /// An instance and its name.
@@ -47,8 +52,8 @@ pub enum AddressOwners<'a> {
 pub struct InventoryChange {
     /// The changed blocks of the summary.
     pub blocks: BTreeSet<IpAddr>,
-    /// Whether the summary's node ports changed.
-    pub has_node_ports: bool,
+    /// Whether the summary's node ports or restricted UDP ports changed.
+    pub has_ports: bool,
     /// Whether the summary's service networks changed.
     pub has_service_networks: bool,
     /// Whether ports of instances have been closed or opened.
@@ -128,6 +133,12 @@ pub struct Inventory {
     node_addresses: OwnerIndex<IpAddr, String>,
     /// The services in which each instance is a member.
     memberships: BTreeMap<String, BTreeSet<ServiceName>>,
+    /// The instances whose sidecar does not run.
+    stopped: BTreeSet<Arc<str>>,
+    /// The services with restricted UDP ports.
+    restricting_udp: BTreeSet<ServiceName>,
+    /// Whether one of those has changed since the last summary.
+    has_udp_changes: bool,
     summary: AddressSummary,
 }
 
@@ -149,6 +160,9 @@ impl Inventory {
             host_ports: OwnerIndex::default(),
             node_addresses: OwnerIndex::default(),
             memberships: BTreeMap::new(),
+            stopped: BTreeSet::new(),
+            restricting_udp: BTreeSet::new(),
+            has_udp_changes: false,
             summary: AddressSummary::default(),
         }
     }
@@ -195,6 +209,7 @@ impl Inventory {
                 let (addresses, ports) = frontends(Some(service));
                 change.addresses.extend(addresses);
                 change.ports.extend(ports);
+                self.index_udp(name);
             }
         }
         self.summarize(change)
@@ -214,6 +229,31 @@ impl Inventory {
         self.node_ports.update(name, &old_ports, &ports);
         change.addresses.extend(old_addresses.into_iter().chain(addresses));
         change.ports.extend(old_ports.into_iter().chain(ports));
+        self.index_udp(name);
+    }
+
+    fn index_udp(&mut self, name: &ServiceName) {
+        self.has_udp_changes |= self.restricting_udp.remove(name);
+        let service = self.services.get(name);
+        if service.is_some_and(|one| one.is_meshed() && !one.offers.restricted_udp.is_empty()) {
+            self.restricting_udp.insert(name.clone());
+            self.has_udp_changes = true;
+        }
+    }
+
+    fn restricted_udp(&self) -> RestrictedUdp {
+        let mut entries = Vec::new();
+        for name in &self.restricting_udp {
+            let Some(ListedService { platform, offers }) = self.services.get(name) else {
+                continue;
+            };
+            for &port in &offers.restricted_udp {
+                let sockets = platform.addresses.iter().map(|ip| SocketAddr::new(*ip, port));
+                entries.extend(sockets.map(|socket| (name.namespace(), (socket, name))));
+            }
+        }
+        let admitted = fair_share(entries.into_iter(), MAX_RESTRICTED_UDP);
+        admitted.map(|(socket, name)| (socket, name.clone())).collect()
     }
 
     fn index_members(
@@ -258,6 +298,11 @@ impl Inventory {
         change.ports.extend(ports.iter().filter(|port| is_unused(&self.host_ports, **port)));
         self.host_ports.update(&key, &old_ports, &ports);
         change.ports.extend(old_ports.iter().filter(|port| is_unused(&self.host_ports, **port)));
+        if instance.as_ref().is_some_and(|instance| instance.is_stopped) {
+            self.stopped.insert(Arc::clone(&key));
+        } else {
+            self.stopped.remove(&key);
+        }
         if let Some(old) = self.instances.remove(&key) {
             change.addresses.extend(self.addresses_of(&old));
             let others = self.identities.get(&old.identity).map(|count| count - 1);
@@ -326,7 +371,10 @@ impl Inventory {
             };
             let mut ports: BTreeMap<_, _> = self.node_ports.keys().filter_map(of_service).collect();
             ports.extend(self.host_ports.keys().map(|port| (port, AddressListing::Meshed)));
-            change.has_node_ports = self.summary.set_node_ports(ports);
+            change.has_ports = self.summary.set_node_ports(ports);
+        }
+        if std::mem::take(&mut self.has_udp_changes) {
+            change.has_ports |= self.summary.set_restricted_udp(self.restricted_udp());
         }
         change
     }
@@ -390,6 +438,11 @@ impl Inventory {
     /// The instances that have `ip`, oldest first.
     pub fn instances_at(&self, ip: IpAddr) -> impl Iterator<Item = &NamedInstance> {
         self.instance_addresses.get(ip).iter().filter_map(|name| self.instance(name))
+    }
+
+    /// The instances whose sidecar does not run, according to the platform.
+    pub fn stopped_instances(&self) -> impl Iterator<Item = &NamedInstance> {
+        self.stopped.iter().filter_map(|name| self.instance(name))
     }
 
     /// The instance of a sidecar with `identity` that claims to have `addresses`.

@@ -175,7 +175,7 @@ proptest! {
             let before: Vec<_> = all.iter().map(|at| owner(&inventory, &at.to_string())).collect();
             let change = inventory.apply(update(value), |_| MeshOffers::default());
             let blocks = change.blocks.iter().copied();
-            for message in inventory.summary().changes(blocks, change.has_node_ports) {
+            for message in inventory.summary().changes(blocks, change.has_ports) {
                 prop_assert!(copy.apply(message));
             }
             prop_assert_eq!(&copy, inventory.summary());

@@ -22,6 +22,7 @@ pub mod config;
 pub mod install;
 pub mod plan;
 
+mod captured_udp;
 mod closed_set;
 mod error;
 mod hash;
@@ -31,6 +32,7 @@ mod socket;
 mod source_selector;
 mod transparent;
 
+pub use captured_udp::{CapturedUdp, CapturedUdpSockets};
 pub use closed_set::{
     Closable, ClosedAddresses, ClosedSet, ClosedSockets, ClosedUdpPorts, SilentAddress,
 };

@@ -79,16 +79,18 @@ pub fn bind_transparent(addr: SocketAddr) -> Result<UdpSocket, CaptureSocketErro
 }
 
 /// Binds the socket for a [`TransparentUdp`] without a privilege, for the rules that translate the
-/// port. `addr` is a wildcard address, of which it gets only this host's datagrams.
+/// port. `addr` is a wildcard address, of which only this host's datagrams are read.
 ///
 /// # Errors
 /// The port is in use, or the kernel does not show marks to this user.
 pub fn bind_translated(addr: SocketAddr) -> io::Result<UdpSocket> {
     let socket = open(addr, Type::DGRAM).map_err(io::Error::other)?;
     socket.set_reuse_address(false)?;
-    socket.bind_device(Some(b"lo"))?;
     if addr.is_ipv6() {
+        // Bound to `lo`, it could not reply to the host's other IPv6 addresses.
         socket.set_freebind_v6(true)?;
+    } else {
+        socket.bind_device(Some(b"lo"))?;
     }
     batch::enable_original_destination(socket.as_fd(), addr.is_ipv4())?;
     batch::enable_marks(socket.as_fd())?;

@@ -10,17 +10,19 @@ mod outside_call;
 mod passthrough;
 mod pod_views;
 mod registry_addresses;
+mod restricted_udp;
 mod vip_listeners;
 
 pub(crate) use kubernetes_ips::KubernetesIps;
 pub(crate) use registry_addresses::RegistryAddresses;
+pub(crate) use restricted_udp::UdpAliases;
 pub(crate) use vip_listeners::{
     ApplicationPorts, InheritedVipSockets, VIP_SOCKET_PREFIX, VipListeners, VipSockets,
 };
 
 use super::error::OutboundError;
 use super::http::refuse_with_response;
-use super::udp::VipRouteLookup;
+use super::udp::{FlowRoute, FlowRouteLookup};
 use super::{
     AcceptedConnection, ConnectionProxy, ConnectionSpawner, OutboundAdmission, accept_loop,
 };
@@ -38,6 +40,7 @@ use futures_util::future::BoxFuture;
 use outside_call::OutsideCall;
 use passthrough::OutsideConnection;
 use registry_addresses::NO_ANSWER;
+use restricted_udp::UdpDestination;
 use std::io;
 use std::net::SocketAddr;
 use std::ops::ControlFlow;
@@ -63,6 +66,7 @@ pub(crate) struct MeshHandle {
     pub(crate) names: Arc<NameTable>,
     pub(crate) control: ControlClient,
     pub(crate) vip_range: VipRange,
+    pub(crate) udp_aliases: UdpAliases,
 }
 
 /// Where a connection to an address that is not virtual goes.
@@ -287,11 +291,22 @@ impl Interceptor {
     }
 }
 
-impl VipRouteLookup for MeshHandle {
-    fn route(&self, to: SocketAddr) -> BoxFuture<'static, Result<OutboundRoute, OutboundError>> {
-        let names = Arc::clone(&self.names);
-        let range = self.vip_range;
-        Box::pin(async move { route(&names, range, to, Transport::Udp).await })
+impl FlowRouteLookup for MeshHandle {
+    fn dialed(&self, to: SocketAddr) -> SocketAddr {
+        self.udp_aliases.find(to).map_or(to, |destination| destination.addr)
+    }
+
+    fn route(&self, to: SocketAddr) -> BoxFuture<'_, Result<FlowRoute, OutboundError>> {
+        Box::pin(async move {
+            let Some(UdpDestination { service, .. }) = self.udp_aliases.find(to) else {
+                let route = route(&self.names, self.vip_range, to, Transport::Udp).await?;
+                return Ok(FlowRoute { route, subscription: None });
+            };
+            let subscription = self.control.subscribe(&service);
+            let route =
+                OutboundRoute::new(service, PortKey::udp(to.port()), subscription.receiver());
+            Ok(FlowRoute { route, subscription: Some(subscription) })
+        })
     }
 }
 

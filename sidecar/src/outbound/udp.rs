@@ -3,7 +3,7 @@
 mod flow;
 mod routes;
 
-pub(crate) use routes::{FlowRoutes, VipRouteLookup};
+pub(crate) use routes::{FlowRoute, FlowRouteLookup, FlowRoutes};
 
 use super::open_stream::StreamConnector;
 use super::{ACCEPT_BACKOFF, OutboundAdmission};
@@ -220,7 +220,7 @@ impl UdpListener {
         );
         access.src = Some(outbound.streams.identity());
         access.src_addr = Some(key.from);
-        access.dst_addr = key.to;
+        access.dst_addr = self.routes.dialed(key);
         access.protocol = Protocol::Udp;
         let span = access.log_span();
         tokio::spawn(

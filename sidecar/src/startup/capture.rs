@@ -3,25 +3,29 @@
 use super::control::ControlDiscovery;
 use super::error::{SidecarError, system_error};
 use super::sockets::StartupSockets;
-use crate::config::{CaptureSpec, SidecarConfig};
+use crate::config::SidecarConfig;
 use crate::egress::{EgressControl, ResolvedHosts};
 use crate::names::{ActiveName, MeshNameResolver, NameTable, ServiceDirectory, WARM_QUEUE_LEN};
 use crate::outbound::{
     ApplicationPorts, FlowRoutes, Interceptor, KubernetesIps, MeshHandle, OutboundAdmission,
-    OutboundComponents, Preconnector, UdpListener, VipListeners, VipSockets,
+    OutboundComponents, Preconnector, UdpAliases, UdpListener, VipListeners, VipSockets,
 };
 use crate::routing::OutboundRoute;
-use crate::socket_ownership::ListenerTasks;
+use crate::socket_ownership::{ListenerTasks, SocketOwnership};
 use crate::udp::{self, FlowSource};
-use causeway_capture::{CaptureMode, CaptureSocketError, bind_translated, bind_transparent};
+use causeway_capture::{
+    CaptureMode, CaptureSocketError, CapturedUdpSockets, bind_translated, bind_transparent,
+};
 use causeway_control::saved_egress_policies;
 use causeway_runtime::{Metrics, bind_error};
 use causeway_wire::control::MAX_SUBSCRIPTIONS;
 use futures_util::FutureExt;
 use std::io::{self, ErrorKind};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
+use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
 
 /// Subscriptions reserved for `listen` entries.
 const SPARE_SUBSCRIPTIONS: usize = 256;
@@ -199,12 +203,13 @@ impl CaptureServices {
     /// Starts serving mesh traffic as well.
     pub(super) fn serve(
         self,
-        spec: &CaptureSpec,
+        config: &SidecarConfig,
         discovery: Arc<ControlDiscovery>,
         outbound: &OutboundComponents,
         runtime: &ListenerTasks,
     ) {
         let ListenerTasks { data, tasks, ownership } = runtime;
+        let spec = &config.capture;
         if spec.capture == CaptureMode::Listen {
             return;
         }
@@ -245,8 +250,19 @@ impl CaptureServices {
             names,
             control,
             vip_range: spec.vip_range,
+            udp_aliases: UdpAliases::default(),
         });
         self.interceptor.set_mesh(Arc::clone(&mesh));
+        if !spec.capture_udp
+            && !self.udp.is_empty()
+            && let Some(state_dir) = config.state_dir.clone()
+        {
+            let capture = capture_restricted_udp(Arc::clone(&mesh), state_dir, ownership.clone());
+            tasks.spawn(
+                "restricted UDP",
+                tasks.token().run_until_cancelled_owned(capture).map(drop),
+            );
+        }
         for socket in self.udp {
             let mesh = Arc::clone(&mesh);
             let ownership = ownership.clone();
@@ -259,6 +275,25 @@ impl CaptureServices {
                 Ok(())
             });
         }
+    }
+}
+
+/// Maintains the kernel's set while this process owns the sockets.
+async fn capture_restricted_udp(
+    mesh: Arc<MeshHandle>,
+    state_dir: PathBuf,
+    ownership: SocketOwnership,
+) {
+    if !ownership.acquired(&CancellationToken::new()).await {
+        return;
+    }
+    let kernel = match CapturedUdpSockets::resume(&state_dir) {
+        Ok(kernel) => kernel,
+        Err(error) => return tracing::debug!(%error, "UDP to ClusterIPs will not be captured"),
+    };
+    tokio::select! {
+        () = mesh.udp_aliases.follow(mesh.control.addresses().restricted_udp(), kernel) => {}
+        () = ownership.released() => {}
     }
 }
 

@@ -137,7 +137,7 @@ impl DataPathBuilder<'_> {
         let monitor = self.tasks.token().run_until_cancelled_owned(monitor.run(all.clone()));
         self.tasks.spawn("status", monitor.map(drop));
 
-        capture.serve(&self.config.capture, discovery, &outbound, runtime);
+        capture.serve(self.config, discovery, &outbound, runtime);
         let follower = AssignmentFollower {
             config: self.config.clone(),
             control: self.control.clone(),

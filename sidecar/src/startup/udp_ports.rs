@@ -47,8 +47,8 @@ pub(super) fn keep_closed(
             for port in denied.iter().filter(|port| !reported.contains(*port)) {
                 tracing::warn!(
                     port,
-                    "an access policy closes this UDP port to plaintext, also from pods with a \
-                     sidecar: to open it, allow the cidrs 0.0.0.0/0 and ::/0 on that port"
+                    "an access policy closes this UDP port to plaintext, such as datagrams to the \
+                     pod's IP: to open it, allow the cidrs 0.0.0.0/0 and ::/0 on that port"
                 );
             }
             reported = denied;

@@ -36,7 +36,8 @@ pub fn field_layouts(item: &Item, encoding: FieldEncoding, version: u16) -> Vec<
             && !arguments(attributes, "serde").contains(" into =")
     };
     let line = |name: String, fields: &Fields| {
-        let fields = fields.iter().filter_map(|field| {
+        let written = fields.iter().filter(|field| arguments(&field.attrs, "serde") != " skip");
+        let fields = written.filter_map(|field| {
             let name = field.ident.as_ref().map_or_else(|| "_".to_owned(), ToString::to_string);
             match encoding.since(field) {
                 Some(since) => (since <= version).then(|| format!(" {name}@{since}")),
@@ -68,6 +69,7 @@ mod tests {
     fn only_the_right_marker_with_a_later_version_hides_a_field() {
         for (encoding, marker, layout) in [
             (Bincode, "default", "A: a b"),
+            (Bincode, "skip", "A: a"),
             (Bincode, r#"with = "Since::<3>""#, "A: a b@3"),
             (Bincode, r#"with = "Since::<4>""#, "A: a"),
             (Bincode, r#"skip_serializing_if = "Since::<4>::omit""#, "A: a b"),

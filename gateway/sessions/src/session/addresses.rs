@@ -40,7 +40,7 @@ impl SidecarSession<'_> {
             PlatformView::read(&self.state.services, instance, &self.sidecar.identity, |view| {
                 let mut messages = self.addresses.updates(view, change, checks_all);
                 if self.sidecar.protocol >= MEMBER_NAMES {
-                    messages.extend(self.addresses.socket_changes(view.closed_sockets()));
+                    messages.extend(self.addresses.socket_changes(&view.closed_sockets()));
                 }
                 messages
             });
@@ -54,10 +54,8 @@ impl SidecarSession<'_> {
         };
         if self.sidecar.protocol >= ADDRESSES {
             for mut message in messages {
-                if let ToSidecar::Placement(placement) = &mut message
-                    && self.sidecar.protocol < MEMBER_NAMES
-                {
-                    placement.member_of.clear();
+                if self.sidecar.protocol < MEMBER_NAMES {
+                    remove_newer_fields(&mut message);
                 }
                 self.out.send(message).await?;
             }
@@ -70,5 +68,14 @@ impl SidecarSession<'_> {
             self.send_services(self.subscribed.clone()).await?;
         }
         Ok(())
+    }
+}
+
+/// Removes what a sidecar before [`MEMBER_NAMES`] cannot read.
+fn remove_newer_fields(message: &mut ToSidecar) {
+    match message {
+        ToSidecar::Placement(placement) => placement.member_of.clear(),
+        ToSidecar::Summary(update) => update.restricted_udp = None,
+        _ => {}
     }
 }

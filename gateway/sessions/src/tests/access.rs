@@ -12,14 +12,18 @@ use serde_json::json;
 
 const SERVICE: &str = "payments.shop";
 
-async fn propose(gateway: &Fixture, command: impl Into<causeway_catalog::CommandBody>) {
+pub(super) async fn propose(gateway: &Fixture, command: impl Into<causeway_catalog::CommandBody>) {
     let proposed = gateway.state.replica.propose("test", command).await.unwrap();
     gateway.state.replica.registry.wait_applied(proposed.revision, SOON).await.unwrap();
 }
 
 /// Allows the test identity to serve the service.
 pub(super) async fn grant(gateway: &Fixture) {
-    let ports = vec!["80/tcp".parse().unwrap()].try_into().unwrap();
+    grant_port(gateway, "80/tcp").await;
+}
+
+pub(super) async fn grant_port(gateway: &Fixture, port: &str) {
+    let ports = vec![port.parse().unwrap()].try_into().unwrap();
     let services = vec![ServiceDeclaration { name: SERVICE.parse().unwrap(), ports }];
     let token = CreateToken {
         id: 1_u64.to_be_bytes().into(),
@@ -37,7 +41,7 @@ pub(super) async fn grant(gateway: &Fixture) {
 }
 
 /// Sets a policy that denies all access to the service.
-async fn close(gateway: &Fixture) {
+pub(super) async fn close(gateway: &Fixture) {
     let policy = serde_json::from_str(r#"{ "service": "payments.shop" }"#).unwrap();
     propose(gateway, SetAccessPolicy { name: "closed.shop".parse().unwrap(), policy }).await;
 }

@@ -1,9 +1,14 @@
 //! What a sidecar learns about the platform's addresses.
 
+use super::access::{close, grant_port, propose};
 use super::*;
+use causeway_catalog::CommandBody;
+use causeway_model::Defaults;
 use causeway_model::inventory::InventoryUpdate;
 use causeway_wire::addresses::{AddressAnswer, AddressQuery, WatchAddresses};
-use causeway_wire::control::{RunsAs, Subscribe, own_version};
+use causeway_wire::control::{
+    Assigned, AssignedPort, AssignedService, RunsAs, Subscribe, own_version,
+};
 use serde_json::{Value, json};
 
 fn inventory(pod: &Value) -> InventoryUpdate {
@@ -101,4 +106,59 @@ async fn a_pod_gets_no_endpoints_before_its_egress_rules_are_known() {
     assert!(!sidecar.receive(is_service).await);
     gateway.state.platform.update(inventory(&pod("payments")), &[]);
     assert!(sidecar.receive(is_service).await);
+}
+
+#[tokio::test]
+async fn the_ports_of_a_stopped_sidecar_are_closed_although_the_gateway_never_saw_it() {
+    let gateway = start_gateway().await;
+    propose(&gateway, CommandBody::set_defaults(Defaults::V0_3)).await;
+    let mut stopped = pod("payments");
+    stopped["is_stopped"] = json!(true);
+    let mut all = inventory(&stopped);
+    all.services.insert("db.shop".parse().unwrap(), Some(Default::default()));
+    let port =
+        AssignedPort { port: "5432/tcp".parse().unwrap(), target: ([127, 0, 0, 1], 5432).into() };
+    let db = AssignedService {
+        name: "db.shop".parse().unwrap(),
+        ports: vec![port],
+        health: causeway_model::Health::Unhealthy,
+    };
+    let assigned = Assigned { services: vec![db], ..Assigned::default() };
+    let (mut client, _) = Sidecar::in_pod(&gateway, "client", "10.1.0.1:7000").await;
+    gateway.state.platform.replace(0, vec![("server".to_owned(), assigned)], Some(all));
+
+    let changes = |message| match message {
+        ToSidecar::Summary(update) => {
+            let changes = (update.closed_sockets, update.opened_sockets);
+            (changes != Default::default()).then_some(changes)
+        }
+        _ => None,
+    };
+    let socket: std::net::SocketAddr = "10.1.0.7:5432".parse().unwrap();
+    assert_eq!(client.receive(changes).await, (vec![socket], vec![]));
+    // The platform reports a restart later than the sidecar does.
+    let _server = Sidecar::in_pod(&gateway, "server", "10.1.0.7:7000").await;
+    assert_eq!(client.receive(changes).await, (vec![], vec![socket]));
+}
+
+#[tokio::test]
+async fn udp_to_a_cluster_ip_is_captured_only_while_a_policy_restricts_it() {
+    let gateway = start_gateway().await;
+    grant_port(&gateway, "70/udp").await;
+    let all = json!({ "services": {
+        "payments.shop": { "addresses": ["10.96.0.7"], "meshed": true },
+    } });
+    propose(&gateway, CommandBody::set_defaults(Defaults::V0_3)).await;
+    let (mut client, _) = Sidecar::in_pod(&gateway, "client", "10.1.0.1:7000").await;
+    gateway.state.platform.replace(0, Vec::new(), Some(serde_json::from_value(all).unwrap()));
+    let restricted = |message| match message {
+        ToSidecar::Summary(update) => update.restricted_udp,
+        _ => None,
+    };
+    assert!(client.receive(restricted).await.is_empty());
+    close(&gateway).await;
+    let port = ("10.96.0.7:70".parse().unwrap(), "payments.shop".parse().unwrap());
+    assert_eq!(client.receive(restricted).await, [port].into());
+    propose(&gateway, CommandBody::set_defaults(Defaults::V0_2)).await;
+    assert!(client.receive(restricted).await.is_empty());
 }

@@ -6,7 +6,8 @@ mod tests;
 
 use causeway_catalog::Catalog;
 use causeway_model::{
-    AccessMode, AccessPolicy, AccessTarget, ClusterFacts, PolicyTier, ServiceName,
+    AccessMode, AccessPolicy, AccessTarget, ClusterFacts, Defaults, PolicyTier, ServiceName,
+    Transport,
 };
 use causeway_policy::{
     AccessRules, Caller, ClustersByDomain, InboundDecision, InboundPolicy, Operation,
@@ -137,4 +138,21 @@ pub fn inbound_policy(
         BTreeMap::from([(service.clone(), rules.with_selections(selections))]),
     )
     .with_defaults(catalog.defaults())
+}
+
+/// The UDP ports of `service` that pods must call through the mesh, because its sidecars close them
+/// to plaintext. Other datagrams stay outside the mesh, where they keep their source address.
+pub(super) fn restricted_udp(
+    own: &ClusterFacts,
+    catalog: &Catalog,
+    service: &ServiceName,
+) -> Vec<u16> {
+    let ports = catalog.service(service).into_iter().flat_map(|known| known.ports.iter());
+    let keys = ports.map(|port| port.key());
+    let mut udp = keys.filter(|key| key.transport == Transport::Udp).peekable();
+    if catalog.defaults() < Defaults::V0_3 || udp.peek().is_none() {
+        return Vec::new();
+    }
+    let policy = inbound_policy(own, catalog, service);
+    udp.filter(|key| !policy.allows_every_address(service, *key)).map(|key| key.port).collect()
 }

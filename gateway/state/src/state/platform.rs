@@ -4,6 +4,7 @@
 
 mod closed_sockets;
 
+use super::access::restricted_udp;
 use super::assignments::AssignmentTable;
 use super::ingresses::IngressTable;
 use super::name_scope::may_fail_over;
@@ -51,11 +52,16 @@ impl PlatformState {
     }
 
     /// Reads the closed ports of `workloads` again. Returns whether any has changed.
-    fn update_closed(&mut self, presence: &PresenceTracker, workloads: &[WorkloadId]) -> bool {
+    fn update_closed(
+        &mut self,
+        presence: &PresenceTracker,
+        assignments: &AssignmentTable,
+        workloads: &[WorkloadId],
+    ) -> bool {
         let rows = workloads.iter().map(|id| (*id, presence.get(*id).map(|one| &**one.row)));
         let is_attached = |id: &WorkloadId| presence.get(*id).is_some_and(|one| one.row.attached);
         let has_sidecar = |ip| self.workloads.at(ip).iter().any(is_attached);
-        self.closed.update(&self.inventory, rows, has_sidecar)
+        self.closed.update(&self.inventory, assignments, rows, has_sidecar)
     }
 }
 
@@ -133,7 +139,7 @@ impl PlatformMirror {
             }
             let mut platform = PlatformState { inventory, workloads, closed };
             let all: Vec<_> = live.presence.workloads().map(|one| one.row.workload).collect();
-            platform.update_closed(&live.presence, &all);
+            platform.update_closed(&live.presence, &table.assignments, &all);
             platform
         });
         let names = table.platform.as_ref().map(|platform| platform.inventory.service_names());
@@ -171,7 +177,8 @@ impl PlatformMirror {
             change.addresses.extend(reassigned.flat_map(|one| inventory.addresses_of(one)));
             let affected: Vec<_> =
                 change.addresses.iter().flat_map(|ip| workloads.at(*ip)).copied().collect();
-            change.has_closed_sockets = platform.update_closed(&live.presence, &affected);
+            change.has_closed_sockets =
+                platform.update_closed(&live.presence, assignments, &affected);
             change
         });
         drop(live);
@@ -192,7 +199,7 @@ impl PlatformMirror {
         events: &[PresenceEvent],
     ) {
         use PresenceEvent::{Changed, Gone, Up};
-        self.edit(|platform, _| {
+        self.edit(|platform, assignments| {
             let PlatformState { inventory, workloads, .. } = platform;
             let mut changed = Vec::new();
             let mut addresses = BTreeSet::new();
@@ -205,7 +212,7 @@ impl PlatformMirror {
                 let instances = affected.flat_map(|ip| inventory.instances_at(ip));
                 addresses.extend(instances.flat_map(|one| inventory.addresses_of(one)));
             }
-            let has_closed_sockets = platform.update_closed(presence, &changed);
+            let has_closed_sockets = platform.update_closed(presence, assignments, &changed);
             InventoryChange { addresses, has_closed_sockets, ..InventoryChange::default() }
         });
     }
@@ -278,6 +285,7 @@ impl PlatformMirror {
                 elsewhere: catalog.service(name).is_some()
                     && (may_fail_over(&catalog, name) && imports.any(|import| import.total() > 0)
                         || catalog.routes_of(name).next().is_some()),
+                restricted_udp: restricted_udp(self.replica.node.cluster(), &catalog, name),
             }
         }
     }

@@ -1,6 +1,7 @@
 //! The fields of pods and nodes that the inventory needs. Decoding only these saves memory.
 
 use super::network_policies::transport;
+use causeway_inject::SIDECAR_CONTAINER;
 use causeway_model::account::label_of;
 use causeway_model::inventory::{HostPortMapping, MAX_ADDRESSES, PlatformInstance, PlatformNode};
 use causeway_model::{PortKey, Transport};
@@ -76,6 +77,15 @@ struct PodStatusFields {
     #[serde(rename = "podIPs")]
     pod_ips: Vec<PodIP>,
     conditions: Vec<PodCondition>,
+    #[serde(rename = "initContainerStatuses")]
+    init_containers: Vec<ContainerStatusFields>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+struct ContainerStatusFields {
+    name: String,
+    started: Option<bool>,
 }
 
 impl PodObject {
@@ -101,6 +111,7 @@ impl PodObject {
         };
         let containers = spec.containers.iter().chain(&spec.init_containers);
         let mut args = spec.init_containers.iter().flat_map(|container| &container.args);
+        let sidecar = status.init_containers.iter().find(|one| one.name == SIDECAR_CONTAINER);
         Some(PlatformInstance {
             node: spec.node_name.clone()?,
             namespace: metadata.namespace.as_deref()?.parse().ok()?,
@@ -115,6 +126,7 @@ impl PodObject {
                 .filter_map(host_port)
                 .collect(),
             accepts_any_port: args.any(|arg| arg == REGISTRY_FLAG),
+            is_stopped: sidecar.is_some_and(|sidecar| sidecar.started == Some(false)),
         })
     }
 }

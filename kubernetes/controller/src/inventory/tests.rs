@@ -113,3 +113,23 @@ fn policies_add_up_and_both_sides_must_agree() {
 fn a_finished_pod_has_no_address() {
     assert_eq!(pod(PODS[0], "Succeeded").instance(), None);
 }
+
+#[test]
+fn a_pod_is_stopped_while_the_kubelet_says_that_its_sidecar_has_not_started() {
+    for (statuses, is_stopped) in [
+        (json!([]), false),
+        (
+            json!([{ "name": "causeway", "started": true }, { "name": "x", "started": false }]),
+            false,
+        ),
+        (json!([{ "name": "causeway", "started": false }]), true),
+    ] {
+        let pod: PodObject = serde_json::from_value(json!({
+            "metadata": { "namespace": "shop" },
+            "spec": { "nodeName": "n" },
+            "status": { "initContainerStatuses": statuses },
+        }))
+        .unwrap();
+        assert_eq!(pod.instance().unwrap().is_stopped, is_stopped, "{statuses}");
+    }
+}

@@ -33,7 +33,9 @@ enum StartupBlocker {
 impl StartupBlocker {
     fn of(pod: &Pod) -> Option<Self> {
         let containers = pod.status.as_ref()?.init_container_statuses.as_ref()?;
-        let sidecar = containers.iter().find(|container| container.name == "causeway")?;
+        let sidecar = containers
+            .iter()
+            .find(|container| container.name == causeway_inject::SIDECAR_CONTAINER)?;
         if sidecar.ready || pod.metadata.deletion_timestamp.is_some() {
             return None;
         }

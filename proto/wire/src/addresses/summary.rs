@@ -2,8 +2,8 @@
 //! of 64 neighbors.
 
 use crate::codec::at_most;
-use causeway_model::Since;
 use causeway_model::inventory::MAX_ADDRESSES;
+use causeway_model::{ServiceName, Since};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -18,6 +18,9 @@ const MAX_UPDATE_BLOCKS: usize = 8192;
 const POSITION: u8 = 63;
 /// The ports of nodes that Kubernetes gives to services by default.
 const NODE_PORTS: RangeInclusive<u16> = 30_000..=32_767;
+
+/// The UDP ports that access policies close to plaintext, by the address of their service.
+pub type RestrictedUdp = BTreeMap<SocketAddr, ServiceName>;
 
 /// What a summary says about a destination. If summaries differ, the greatest applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -75,6 +78,9 @@ pub struct SummaryUpdate {
     /// Those that no longer do.
     #[serde(with = "Since::<5>")]
     pub opened_sockets: Vec<SocketAddr>,
+    /// Replaces the destinations whose datagrams must go through the mesh.
+    #[serde(with = "Since::<5>")]
+    pub restricted_udp: Option<RestrictedUdp>,
 }
 
 /// The flags of all addresses.
@@ -83,6 +89,9 @@ pub struct AddressSummary {
     blocks: BTreeMap<IpAddr, AddressBlock>,
     node_ports: BTreeMap<u16, AddressListing>,
     service_networks: Vec<IpNet>,
+    /// Not saved, because datagrams are only served once a gateway has responded.
+    #[serde(skip)]
+    restricted_udp: RestrictedUdp,
 }
 
 /// The first address of the block of `ip`, and its bit there.
@@ -169,6 +178,16 @@ impl AddressSummary {
         std::mem::replace(&mut self.service_networks, networks) != self.service_networks
     }
 
+    /// The destinations whose datagrams must go through the mesh.
+    pub fn restricted_udp(&self) -> &RestrictedUdp {
+        &self.restricted_udp
+    }
+
+    /// Replaces those destinations. Returns whether they changed.
+    pub fn set_restricted_udp(&mut self, all: RestrictedUdp) -> bool {
+        std::mem::replace(&mut self.restricted_udp, all) != self.restricted_udp
+    }
+
     /// The messages that carry the whole summary.
     pub fn snapshot(&self) -> Vec<SummaryUpdate> {
         let mut updates = self.changes(self.blocks.keys().copied(), true);
@@ -179,20 +198,21 @@ impl AddressSummary {
         updates
     }
 
-    /// The messages that carry the given blocks, and the node ports if asked for.
+    /// The messages that carry the given blocks, and the node and UDP ports if asked for.
     pub fn changes(
         &self,
         blocks: impl Iterator<Item = IpAddr>,
-        with_node_ports: bool,
+        with_ports: bool,
     ) -> Vec<SummaryUpdate> {
         let blocks: Vec<_> = blocks.map(|first| (first, self.block(first))).collect();
         let mut updates: Vec<_> = blocks
             .chunks(MAX_UPDATE_BLOCKS)
             .map(|blocks| SummaryUpdate { blocks: blocks.to_vec(), ..SummaryUpdate::default() })
             .collect();
-        if with_node_ports {
+        if with_ports {
             let node_ports = Some(self.node_ports.clone());
-            updates.push(SummaryUpdate { node_ports, ..SummaryUpdate::default() });
+            let restricted_udp = Some(self.restricted_udp.clone());
+            updates.push(SummaryUpdate { node_ports, restricted_udp, ..SummaryUpdate::default() });
         }
         if let Some(last) = updates.last_mut() {
             last.is_last = true;
@@ -212,6 +232,9 @@ impl AddressSummary {
         }
         if let Some(ports) = update.node_ports {
             self.node_ports = ports;
+        }
+        if let Some(all) = update.restricted_udp {
+            self.restricted_udp = all;
         }
         true
     }
@@ -277,6 +300,11 @@ mod tests {
         }
         source.set_node_ports((0..=u16::MAX).map(|port| (port, AddressListing::Meshed)).collect());
         source.set_service_networks(vec!["fd00::/108".parse().unwrap(); MAX_ADDRESSES]);
+        let longest: ServiceName = format!("{0}.{0}", "a".repeat(63)).parse().unwrap();
+        let ports = (1..).take(crate::addresses::MAX_RESTRICTED_UDP);
+        source.set_restricted_udp(
+            ports.map(|port| (SocketAddr::new(address(1), port), longest.clone())).collect(),
+        );
         for update in source.snapshot() {
             ToSidecar::from(update.clone()).to_frame().unwrap();
             assert!(copy.apply(update));

@@ -26,7 +26,8 @@ pub(crate) fn to_sidecar() -> Examples<ToSidecar> {
     );
     summary.set_service_networks(vec!["10.96.0.0/12".parse().unwrap()]);
     let node_ports = Some([(30_080, AddressListing::Meshed)].into());
-    let summary = SummaryUpdate { node_ports, ..summary.snapshot().remove(0) };
+    let summary =
+        SummaryUpdate { node_ports, restricted_udp: None, ..summary.snapshot().remove(0) };
     let is = |answer| AddressIs { query: 2, revision: 70_000, answer };
     let target = InstanceTarget {
         identity: identity(),

@@ -1,6 +1,7 @@
 //! The nftables rules for `redirect`. They have their own table, which is replaced as a whole, so
 //! installing is idempotent and leaves other rules alone.
 
+mod captured_udp;
 mod client_source;
 mod closed;
 mod inbound;
@@ -105,6 +106,7 @@ impl NftRuleset {
             optional.push(closed::feature(redirect));
             if !redirect.capture_udp {
                 optional.push(translated_udp::feature(config, redirect));
+                optional.push(captured_udp::feature(redirect));
             }
         }
         let mut rules = Self { chains, optional };

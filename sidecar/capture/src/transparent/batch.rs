@@ -69,10 +69,13 @@ impl RedirectedBatch {
         }
     }
 
-    /// The datagrams to virtual addresses, in arrival order. Skips those sent directly to the
-    /// socket, which are not mesh traffic.
+    /// The redirected datagrams, in arrival order. Skips those sent directly to the socket: they
+    /// have its loopback address, or lack the mark that stands for the port.
     pub fn iter(&self) -> impl Iterator<Item = RedirectedDatagram<'_>> {
-        self.all().filter(|datagram| !datagram.original.ip().is_loopback())
+        let own: [IpAddr; 2] = [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
+        self.all().filter(move |RedirectedDatagram { original, .. }| {
+            original.port() != 0 && !own.contains(&original.ip())
+        })
     }
 
     /// All datagrams with a known source and destination.

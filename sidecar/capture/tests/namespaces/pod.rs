@@ -1,11 +1,14 @@
 //! The rules of a pod: inbound redirection, clients' addresses and closed addresses.
 
 use crate::hosts::{Hosts, said};
-use crate::programs::{DEADLINE, OpenConnection, ask, ask_udp, serve, serve_captured, serve_udp};
+use crate::programs::{
+    DEADLINE, OpenConnection, application_udp, ask, ask_udp, serve, serve_captured, serve_udp,
+};
 use crate::{APP, SIDECAR, as_user, hosts};
 use causeway_capture::{
-    CaptureConfig, CaptureMode, CaptureOptions, ClosedAddresses, ClosedUdpPorts, InboundMode,
-    LocalHost, SourceSelector, inspect, install, install_once, remove,
+    CaptureConfig, CaptureMode, CaptureOptions, CapturedUdp, CapturedUdpSockets, ClosedAddresses,
+    ClosedUdpPorts, InboundMode, LocalHost, RedirectedBatch, SourceSelector, TransparentUdp,
+    bind_translated, inspect, install, install_once, remove, send_from,
 };
 use causeway_model::VipRange;
 use socket2::{Domain, Socket, Type};
@@ -205,6 +208,48 @@ fn closed_udp_ports_refuse_other_hosts_also_after_a_reboot() {
     assert_eq!(hosts.at_peer(call), [false; 2]);
     as_user(SIDECAR, || ports.set(&[53].into())).unwrap();
     assert_eq!(hosts.at_peer(call), [true; 2]);
+}
+
+#[test]
+fn an_open_udp_socket_follows_the_capture_of_its_destination() {
+    let Some(hosts) = pod("captured UDP") else { return };
+    hosts.at_peer(|| serve_udp("[::]:8125", "direct"));
+    for any in ["0.0.0.0", "::"] {
+        serve_translated(as_user(SIDECAR, || bind_translated(at(any, 15001))).unwrap());
+    }
+    let dir = as_user(SIDECAR, || tempfile::tempdir().unwrap());
+    let mut captured = as_user(SIDECAR, || CapturedUdpSockets::open(dir.path())).unwrap();
+    for (_, peer) in PAIRS {
+        let server = CapturedUdp(at(peer, 8125));
+        let socket = as_user(APP, || application_udp(&server.to_string()));
+        for is_captured in [false, true, false, true] {
+            let wanted = is_captured.then_some(server).into_iter().collect();
+            as_user(SIDECAR, || captured.set(&wanted)).unwrap();
+            socket.send(b"ping").unwrap();
+            let mut reply = [0; 100];
+            let length = socket.recv(&mut reply).unwrap();
+            let expected = if is_captured { server.alias().to_string() } else { "direct".into() };
+            assert_eq!(String::from_utf8_lossy(&reply[..length]), expected);
+        }
+        assert_eq!(as_user(SIDECAR, || ask_udp(&server.to_string())).unwrap(), "direct");
+    }
+}
+
+/// Replies to each captured datagram with the destination that it has arrived at.
+fn serve_translated(socket: std::net::UdpSocket) {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build().unwrap();
+    let replies = socket.try_clone().unwrap();
+    let serve = async move {
+        let socket = TransparentUdp::from_std(socket).unwrap();
+        let mut batch = RedirectedBatch::new();
+        while socket.recv(&mut batch).await.is_ok() {
+            for one in batch.iter() {
+                let text = one.original.to_string();
+                send_from(&replies, one.original.ip(), text.as_bytes(), one.source).unwrap();
+            }
+        }
+    };
+    std::thread::spawn(move || runtime.block_on(serve));
 }
 
 #[test]

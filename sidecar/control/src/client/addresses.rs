@@ -15,7 +15,7 @@ use crate::sync::send_if_changed;
 use causeway_model::{NodeId, ServiceName};
 use causeway_wire::addresses::{
     AddressAnswer, AddressIs, AddressQuery, AddressSummary, BalancingRules, Placement,
-    ServiceBalancing, SummaryUpdate, WatchAddresses,
+    RestrictedUdp, ServiceBalancing, SummaryUpdate, WatchAddresses,
 };
 use causeway_wire::control::ADDRESSES;
 use parking_lot::Mutex;
@@ -48,6 +48,7 @@ pub struct AddressCache {
     summaries: watch::Sender<GatewaySummaries>,
     closed: watch::Sender<BTreeSet<IpAddr>>,
     closed_sockets: watch::Sender<Option<BTreeSet<SocketAddr>>>,
+    restricted_udp: watch::Sender<RestrictedUdp>,
     queries: Mutex<AddressQueries>,
     /// Signals that the set of queries changed.
     queries_changed: watch::Sender<()>,
@@ -68,6 +69,7 @@ impl AddressCache {
             summaries: watch::Sender::default(),
             closed: watch::Sender::default(),
             closed_sockets: watch::Sender::default(),
+            restricted_udp: watch::Sender::default(),
             queries: Mutex::default(),
             queries_changed: watch::Sender::default(),
             placement,
@@ -146,10 +148,16 @@ impl AddressCache {
         self.closed_sockets.subscribe()
     }
 
+    /// The destinations whose datagrams must go through the mesh.
+    pub fn restricted_udp(&self) -> watch::Receiver<RestrictedUdp> {
+        self.restricted_udp.subscribe()
+    }
+
     fn publish_closed(&self) {
         let summaries = self.summaries.borrow();
         send_if_changed(&self.closed, summaries.closed());
         send_if_changed(&self.closed_sockets, summaries.closed_sockets());
+        send_if_changed(&self.restricted_udp, summaries.restricted_udp());
     }
 
     /// What the platform says about this workload.

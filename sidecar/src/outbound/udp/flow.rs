@@ -1,7 +1,7 @@
 //! An outbound UDP flow: its shared state, and the task that opens and runs its stream.
 
 use super::FlowProxy;
-use super::routes::FlowRoutes;
+use super::routes::{FlowRoute, FlowRoutes};
 use crate::access_log::{AccessLogEntry, ByteMeter};
 use crate::metrics::{FlowCounters, UdpDropReason};
 use crate::outbound::abandonment::PendingAttempt;
@@ -159,7 +159,7 @@ async fn relay_flow(
         access.record_failure(failure.reason(), &failure);
         Some(REFUSAL_PERIOD)
     };
-    let mut route = match routes.find(key).await {
+    let FlowRoute { mut route, subscription: _subscription } = match routes.find(key).await {
         Ok(route) => route,
         Err(failure) => return refused(access, failure),
     };

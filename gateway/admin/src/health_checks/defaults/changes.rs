@@ -129,6 +129,24 @@ pub(super) const CHANGES: &[DefaultsChange] = &[
     },
     DefaultsChange {
         since: Defaults::V0_3,
+        name: "raw bytes to HTTP ports",
+        effect: "where inbound.plaintext is enforce, a port that is declared as http or grpc \
+            accepts only requests and TLS",
+        preparation: "declare another protocol for ports that carry anything else",
+        // only sidecars see what a port carries
+        affected: None,
+    },
+    DefaultsChange {
+        since: Defaults::V0_3,
+        name: "restricted UDP",
+        effect: "a pod's datagrams to a ClusterIP take the mesh if an access policy restricts the \
+            port, and the server sees a local address as their source",
+        preparation: "allow the callers of UDP ports in their access policies",
+        // no gateway sees plaintext datagrams
+        affected: None,
+    },
+    DefaultsChange {
+        since: Defaults::V0_3,
         name: "open connections",
         effect: "a NetworkPolicy also ends the open connections that it denies",
         preparation: "look for connections that are older than a policy that denies them",

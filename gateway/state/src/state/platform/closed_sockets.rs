@@ -1,8 +1,9 @@
 //! The closed ports of the instances that clients dial directly: those of headless services.
 
 use super::runs_in;
-use causeway_inventory::Inventory;
-use causeway_model::{Health, Transport, WorkloadId};
+use crate::state::assignments::AssignmentTable;
+use causeway_inventory::{Inventory, NamedInstance, fair_share};
+use causeway_model::{Health, Label, ServiceName, Transport, WorkloadId};
 use causeway_presence::WorkloadRow;
 use causeway_wire::addresses::MAX_CLOSED_SOCKETS;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,13 +15,18 @@ pub(in crate::state) struct ClosedSocketTable {
     attached: BTreeMap<WorkloadId, HeadlessPodPorts>,
     /// Sidecars that have left an instance which still has its addresses.
     departed: BTreeMap<WorkloadId, HeadlessPodPorts>,
+    /// The instances whose sidecar the platform reports as stopped. This gateway may never have
+    /// seen that sidecar.
+    stopped: Vec<HeadlessPodPorts>,
     /// Sessions keep the version that they have sent.
     pub(in crate::state) all: Arc<BTreeSet<SocketAddr>>,
 }
 
 /// The TCP sockets that one sidecar serves for headless services.
+#[derive(PartialEq)]
 struct HeadlessPodPorts {
     instance: Arc<str>,
+    namespace: Label,
     served: Vec<SocketAddr>,
     closed: Vec<SocketAddr>,
     is_draining: bool,
@@ -31,6 +37,7 @@ impl ClosedSocketTable {
     pub(super) fn update<'a>(
         &mut self,
         inventory: &Inventory,
+        assignments: &AssignmentTable,
         rows: impl Iterator<Item = (WorkloadId, Option<&'a WorkloadRow>)>,
         has_sidecar: impl Fn(IpAddr) -> bool,
     ) -> bool {
@@ -44,11 +51,16 @@ impl ClosedSocketTable {
             };
         }
         self.departed.retain(|_, former| {
-            let mut ips = former.served.iter().map(SocketAddr::ip);
-            let is_vacant = ips.all(|ip| former.is_alone_at(inventory, ip) && !has_sidecar(ip));
+            let is_vacant = former.is_vacant(inventory, &has_sidecar);
             has_changed |= !is_vacant && !former.closed.is_empty();
             is_vacant
         });
+        let stopped: Vec<_> = inventory
+            .stopped_instances()
+            .filter_map(|instance| HeadlessPodPorts::stopped(inventory, assignments, instance))
+            .filter(|ports| ports.is_vacant(inventory, &has_sidecar))
+            .collect();
+        has_changed |= std::mem::replace(&mut self.stopped, stopped) != self.stopped;
         has_changed && self.collect()
     }
 
@@ -78,9 +90,11 @@ impl ClosedSocketTable {
     }
 
     fn collect(&mut self) -> bool {
-        let sidecars = self.attached.values().chain(self.departed.values());
-        let closed = sidecars.flat_map(|one| &one.closed).take(MAX_CLOSED_SOCKETS);
-        let before = std::mem::replace(&mut self.all, Arc::new(closed.copied().collect()));
+        let sidecars = self.attached.values().chain(self.departed.values()).chain(&self.stopped);
+        let all =
+            sidecars.flat_map(|one| one.closed.iter().map(|socket| (&one.namespace, *socket)));
+        let closed = fair_share(all, MAX_CLOSED_SOCKETS).collect();
+        let before = std::mem::replace(&mut self.all, Arc::new(closed));
         before != self.all
     }
 }
@@ -96,7 +110,7 @@ impl HeadlessPodPorts {
         let mut closed = Vec::new();
         for service in &row.services {
             // a headless service has the ports of its instances
-            if !inventory.service(&service.name).is_some_and(|one| one.addresses.is_empty()) {
+            if !is_headless(inventory, &service.name) {
                 continue;
             }
             let keys = service.ports.iter().map(|port| port.key());
@@ -109,13 +123,48 @@ impl HeadlessPodPorts {
             }
         }
         let is_draining = row.services.iter().all(|one| one.health == Health::Draining);
-        let instance = Arc::clone(&instance.name);
-        (!served.is_empty()).then_some(Self { instance, served, closed, is_draining })
+        Some(Self { closed, is_draining, ..Self::open(instance, served)? })
     }
 
-    fn is_alone_at(&self, inventory: &Inventory, ip: IpAddr) -> bool {
-        inventory.instances_at(ip).map(|instance| &instance.name).eq([&self.instance])
+    /// The sockets that the platform has assigned to `instance`, all closed.
+    fn stopped(
+        inventory: &Inventory,
+        assignments: &AssignmentTable,
+        instance: &NamedInstance,
+    ) -> Option<Self> {
+        let services = assignments.last_services(&instance.name).iter();
+        let headless = services.filter(|service| is_headless(inventory, &service.name));
+        let keys = headless.flat_map(|service| &service.ports).map(|one| one.port.key());
+        let mut closed = Vec::new();
+        for key in keys.filter(|key| key.transport == Transport::Tcp) {
+            let ips = instance.platform.addresses.iter();
+            closed.extend(ips.map(|ip| SocketAddr::new(*ip, key.port)));
+        }
+        Some(Self { closed: closed.clone(), ..Self::open(instance, closed)? })
     }
+
+    /// `None` without sockets.
+    fn open(instance: &NamedInstance, served: Vec<SocketAddr>) -> Option<Self> {
+        (!served.is_empty()).then(|| Self {
+            instance: Arc::clone(&instance.name),
+            namespace: instance.platform.namespace.clone(),
+            served,
+            closed: Vec::new(),
+            is_draining: false,
+        })
+    }
+
+    /// Whether its addresses have neither a sidecar nor another instance.
+    fn is_vacant(&self, inventory: &Inventory, has_sidecar: impl Fn(IpAddr) -> bool) -> bool {
+        self.served.iter().map(SocketAddr::ip).all(|ip| {
+            let owners = inventory.instances_at(ip).map(|instance| &instance.name);
+            owners.eq([&self.instance]) && !has_sidecar(ip)
+        })
+    }
+}
+
+fn is_headless(inventory: &Inventory, service: &ServiceName) -> bool {
+    inventory.service(service).is_some_and(|one| one.addresses.is_empty())
 }
 
 #[cfg(test)]
@@ -165,9 +214,19 @@ mod tests {
             instance: Some(InstanceDigest::of("shop/db-0")),
         };
         let mut table = ClosedSocketTable::default();
-        assert!(table.update(&inventory, [(SIDECAR, Some(&row))].into_iter(), |_| true));
+        assert!(table.update(
+            &inventory,
+            &AssignmentTable::default(),
+            [(SIDECAR, Some(&row))].into_iter(),
+            |_| true
+        ));
         assert_eq!(*table.all, BTreeSet::from(["10.1.0.7:5432".parse().unwrap()]));
-        table.update(&inventory, [(SIDECAR, None)].into_iter(), |_| false);
+        table.update(
+            &inventory,
+            &AssignmentTable::default(),
+            [(SIDECAR, None)].into_iter(),
+            |_| false,
+        );
         (inventory, table)
     }
 
@@ -192,7 +251,10 @@ mod tests {
         ] {
             let (mut inventory, mut table) = after_exit(Health::Draining);
             apply(&mut inventory, json!({ "instances": instances }));
-            let has_changed = table.update(&inventory, std::iter::empty(), |_| has_sidecar);
+            let has_changed =
+                table.update(&inventory, &AssignmentTable::default(), std::iter::empty(), |_| {
+                    has_sidecar
+                });
             assert_eq!((table.all.len(), has_changed), (closed, closed == 0), "{instances}");
         }
     }

@@ -223,7 +223,7 @@ impl SessionIndex {
 
 fn inventory_keys(change: &InventoryChange) -> Vec<TopicKey> {
     let changes_summary =
-        change.has_node_ports || change.has_service_networks || !change.blocks.is_empty();
+        change.has_ports || change.has_service_networks || !change.blocks.is_empty();
     if change.is_global || changes_summary || change.has_closed_sockets {
         return topic_keys(ChangeTopic::Cluster, [()]);
     }

@@ -6,7 +6,9 @@ use crate::state::assignments::AssignmentTable;
 use crate::state::platform::PlatformState;
 use causeway_catalog::Catalog;
 use causeway_inventory::{AddressOwners, NamedInstance, NetworkAccess};
-use causeway_model::{Health, Locality, Protocol, ServiceName, ServicePort, SpiffeId, Transport};
+use causeway_model::{
+    Defaults, Health, Locality, Protocol, ServiceName, ServicePort, SpiffeId, Transport,
+};
 use causeway_presence::{PresenceTracker, WorkloadRow};
 use causeway_wire::addresses::{
     AddressAnswer, AddressListing, AddressQuery, AddressSummary, InstanceTarget, Placement,
@@ -61,8 +63,11 @@ impl PlatformView<'_> {
     }
 
     /// The ports of instances at which connections are refused.
-    pub fn closed_sockets(&self) -> &Arc<BTreeSet<SocketAddr>> {
-        &self.platform.closed.all
+    pub fn closed_sockets(&self) -> Arc<BTreeSet<SocketAddr>> {
+        match self.catalog.defaults() {
+            Defaults::V0_2 => Arc::default(),
+            Defaults::V0_3 => Arc::clone(&self.platform.closed.all),
+        }
     }
 
     /// What the platform says about the sidecar's instance, if it knows it.

@@ -9,7 +9,7 @@ use crate::closed_set::{
 use crate::config::RedirectConfig;
 
 /// Elements never expire, but the kernel frees deleted ones only in sets with `timeout`.
-const SET_OPTIONS: &str = "flags dynamic, timeout; gc-interval 30s;";
+pub(super) const SET_OPTIONS: &str = "flags dynamic, timeout; gc-interval 30s;";
 /// The action, the set and the destination port of each marker for a whole address.
 const ADDRESS_MARKERS: [(&str, &str, u16); 4] = [
     ("add", "closed", ADD_PORT),

@@ -2,7 +2,9 @@
 
 use super::gateway_values::GatewayValues;
 use causeway_model::NodeId;
-use causeway_wire::addresses::{AddressListing, AddressSummary, MAX_CLOSED_SOCKETS, SummaryUpdate};
+use causeway_wire::addresses::{
+    AddressListing, AddressSummary, MAX_CLOSED_SOCKETS, RestrictedUdp, SummaryUpdate,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
@@ -103,6 +105,12 @@ impl GatewaySummaries {
     /// Those that all gateways report; `None` without gateways.
     pub(super) fn closed_sockets(&self) -> Option<BTreeSet<SocketAddr>> {
         self.closed_sockets.values().cloned().reduce(|all, more| &all & &more)
+    }
+
+    /// Those that any gateway reports, because the mesh can serve them either way.
+    pub(super) fn restricted_udp(&self) -> RestrictedUdp {
+        let all = self.complete.values().flat_map(AddressSummary::restricted_udp);
+        all.map(|(socket, service)| (*socket, service.clone())).collect()
     }
 
     pub(super) fn latest(&self) -> Option<&AddressSummary> {
