@@ -15,10 +15,10 @@ pub(crate) use declared::{DeclaredServices, DeclaredSnapshot};
 
 use crate::clusterset::{ExportMetadata, ExportedServices, proxy_listeners};
 use crate::object_key::ObjectKey;
-use crate::quota::{interleave, namespace_of};
+use crate::quota::namespace_of;
 use causeway_api::{AssignmentsRequest, ListenerAssignment, PortAssignment, ServiceAssignment};
-use causeway_model::ServiceName;
 use causeway_model::inventory::{PlatformInstance, PlatformService};
+use causeway_model::{ServiceName, interleave};
 use causeway_wire::control::{MAX_LISTENERS, MAX_SERVED};
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;

@@ -98,19 +98,6 @@ impl QuotaRules {
     }
 }
 
-/// Reorders `items` so that their namespaces take turns. A list that is cut is then cut fairly.
-pub(crate) fn interleave<T>(items: Vec<T>, namespace: impl Fn(&T) -> &str) -> Vec<T> {
-    let mut counts: BTreeMap<String, usize> = BTreeMap::new();
-    let rank = |item: T| {
-        let count = counts.entry(namespace(&item).to_owned()).or_default();
-        *count += 1;
-        (*count, item)
-    };
-    let mut ranked: Vec<_> = items.into_iter().map(rank).collect();
-    ranked.sort_by_key(|(rank, _)| *rank);
-    ranked.into_iter().map(|(_, item)| item).collect()
-}
-
 /// The namespace in `NAME.NAMESPACE`; empty for the name of a cluster-scoped document.
 pub(crate) fn namespace_of(name: &str) -> &str {
     name.rsplit_once('.').map_or("", |(_, namespace)| namespace)
@@ -160,11 +147,5 @@ mod tests {
             prop_assert!(needed > LIMIT.total || sum(Defaults::V0_2) == needed);
             prop_assert!(!LIMIT.is_far(needed) || sum(Defaults::V0_3) == needed);
         }
-    }
-
-    #[test]
-    fn namespaces_take_turns() {
-        let names = interleave(vec!["1.a", "2.a", "3.a", "1.z"], |name| namespace_of(name));
-        assert_eq!(names, ["1.a", "1.z", "2.a", "3.a"]);
     }
 }

@@ -1,12 +1,13 @@
 //! The platform's objects, indexed by address, and the summary of those addresses.
 
-use crate::fair_share::fair_share;
 use crate::index::OwnerIndex;
 use causeway_model::inventory::{
     HostPortMapping, InventoryUpdate, NetworkSettings, PlatformInstance, PlatformNamespace,
     PlatformNode, PlatformService,
 };
-use causeway_model::{AccessMode, Label, ServiceName, SpiffeId, SpiffeRole, TrustDomain};
+use causeway_model::{
+    AccessMode, Label, ServiceName, SpiffeId, SpiffeRole, TrustDomain, interleave,
+};
 use causeway_wire::addresses::{
     AddressFlags, AddressListing, AddressSummary, MAX_RESTRICTED_UDP, RestrictedUdp,
 };
@@ -249,11 +250,15 @@ impl Inventory {
             };
             for &port in &offers.restricted_udp {
                 let sockets = platform.addresses.iter().map(|ip| SocketAddr::new(*ip, port));
-                entries.extend(sockets.map(|socket| (name.namespace(), (socket, name))));
+                entries.extend(sockets.map(|socket| (socket, name)));
             }
         }
-        let admitted = fair_share(entries.into_iter(), MAX_RESTRICTED_UDP);
-        admitted.map(|(socket, name)| (socket, name.clone())).collect()
+        let admitted = interleave(entries, |(_, name)| name.namespace().as_str());
+        admitted
+            .into_iter()
+            .take(MAX_RESTRICTED_UDP)
+            .map(|(socket, name)| (socket, name.clone()))
+            .collect()
     }
 
     fn index_members(

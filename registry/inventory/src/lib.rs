@@ -4,13 +4,11 @@
 //! Only the platform says who has an address. A sidecar's own claim counts only if the platform
 //! gave that address to an instance with the sidecar's identity.
 
-mod fair_share;
 mod index;
 mod inventory;
 mod network;
 mod topology;
 
-pub use fair_share::fair_share;
 pub use index::WorkloadAddresses;
 pub use inventory::{AddressOwners, Inventory, InventoryChange, MeshOffers, NamedInstance};
 pub use network::NetworkAccess;

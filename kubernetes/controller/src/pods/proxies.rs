@@ -1,8 +1,8 @@
 //! Assigns exported Services without sidecars to proxies, which forward to their ClusterIPs.
 
 use super::{EndpointReadiness, ObjectKey, PodServices, PodUid};
-use crate::quota::interleave;
 use causeway_api::{PortAssignment, ServiceAssignment};
+use causeway_model::interleave;
 use causeway_wire::control::MAX_SERVED;
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;

@@ -8,10 +8,10 @@ use super::{LIST_TIMEOUT, ResourceReconciler, apply, closed_targets, invitations
 use crate::admin::GatewayAdminError;
 use crate::kinds::{SOURCES, SourceForm};
 use crate::object_key::ObjectKey;
-use crate::quota::{interleave, namespace_of};
+use crate::quota::namespace_of;
 use crate::reconcile::ReconcileError;
 use crate::rejections::{RejectedObject, RejectionSource};
-use causeway_model::ReasonCode;
+use causeway_model::{ReasonCode, interleave};
 use causeway_runtime::{InSpan, log_span};
 use http::Method;
 use k8s_openapi::api::core::v1::Secret;
@@ -22,7 +22,7 @@ use tokio::time::Instant;
 
 /// Maximum number of objects that a round applies for one namespace, and of documents that it
 /// deletes. Each can take a request, for which all other namespaces wait.
-const MAX_PER_NAMESPACE: usize = 32;
+const MAX_PER_NAMESPACE: usize = 16;
 
 /// A document to apply, and the object that it comes from.
 struct PendingDocument {
@@ -252,6 +252,7 @@ impl ResourceReconciler {
     ) -> Result<Option<ReconcileError>, ReconcileError> {
         // a service must not lose its policies before its export
         gone.sort_by_key(|id| id.kind != "Export");
+        let gone = interleave(gone, |id| namespace_of(&id.name));
         let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
         let mut refusal = None;
         for id @ DocumentId { kind, name } in &gone {

@@ -2,8 +2,8 @@
 
 use super::runs_in;
 use crate::state::assignments::AssignmentTable;
-use causeway_inventory::{Inventory, NamedInstance, fair_share};
-use causeway_model::{Health, Label, ServiceName, Transport, WorkloadId};
+use causeway_inventory::{Inventory, NamedInstance};
+use causeway_model::{Health, Label, ServiceName, Transport, WorkloadId, interleave};
 use causeway_presence::WorkloadRow;
 use causeway_wire::addresses::MAX_CLOSED_SOCKETS;
 use std::collections::{BTreeMap, BTreeSet};
@@ -93,7 +93,9 @@ impl ClosedSocketTable {
         let sidecars = self.attached.values().chain(self.departed.values()).chain(&self.stopped);
         let all =
             sidecars.flat_map(|one| one.closed.iter().map(|socket| (&one.namespace, *socket)));
-        let closed = fair_share(all, MAX_CLOSED_SOCKETS).collect();
+        let closed = interleave(all.collect(), |(namespace, _)| namespace.as_str());
+        let closed =
+            closed.into_iter().take(MAX_CLOSED_SOCKETS).map(|(_, socket)| socket).collect();
         let before = std::mem::replace(&mut self.all, Arc::new(closed));
         before != self.all
     }
