@@ -13,10 +13,19 @@ GROUPS = {
     "AccessPolicy": "causeway.mesh/v1",
     "DaemonSet": "apps/v1",
     "Deployment": "apps/v1",
+    "EgressPolicy": "causeway.mesh/v1",
     "EndpointSlice": "discovery.k8s.io/v1",
+    "Export": "causeway.mesh/v1",
+    "Gateway": "gateway.networking.k8s.io/v1",
+    "GRPCRoute": "gateway.networking.k8s.io/v1",
+    "HTTPRoute": "gateway.networking.k8s.io/v1",
     "Ingress": "networking.k8s.io/v1",
     "NetworkPolicy": "networking.k8s.io/v1",
+    "ReferenceGrant": "gateway.networking.k8s.io/v1beta1",
+    "Route": "causeway.mesh/v1",
+    "ServiceExport": "multicluster.x-k8s.io/v1alpha1",
     "StatefulSet": "apps/v1",
+    "TLSRoute": "gateway.networking.k8s.io/v1",
 }
 # The workload speaks HTTP on both ports, but sidecars relay the second one as opaque TCP.
 PORTS = [
@@ -40,7 +49,7 @@ class Namespace:
 
     def path(self, kind: str) -> str:
         prefix = f"/apis/{GROUPS[kind]}" if kind in GROUPS else "/api/v1"
-        plural = f"{kind.lower()}s".replace("ys", "ies").replace("sss", "sses")
+        plural = f"{kind.lower()}s".replace("cys", "cies").replace("sss", "sses")
         return f"{prefix}/namespaces/{self.name}/{plural}"
 
     def create(self, kind: str, name: str, **fields: Any) -> Object:

@@ -13,7 +13,7 @@ from harness.release import RELEASES, Release
 from harness.tasks import StepFailed, concurrently, run
 from harness.trial import LABEL, Trial
 
-from . import access, applications, network_policies, outages, pods, services
+from . import access, applications, network_policies, outages, pods, services, teams
 from .disruptions import disruptions
 from .matrix import matrix
 from .upgrade import upgrade, upgrade_oldest
@@ -44,8 +44,10 @@ EXCLUSIVE: list[Test] = [
     outages.missed_injection,
     outages.drain,
     outages.restart_with_one_down,
+    outages.stopped_sidecar,
     outages.state_secret,
     outages.large_backup,
+    teams.noisy_namespace,
     disruptions,
 ]
 # These come first, because the others can use the installation that they leave.

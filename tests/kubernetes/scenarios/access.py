@@ -19,7 +19,7 @@ def access(test: Trial) -> None:
     shut = ns.pod("shut", 2, annotations={"causeway.mesh/inbound": "refuse"})
     ns.wait_ready()
     refusing_pod(test, ns, shut, friend, web)
-    datagrams(test, ns, db, [web, other])
+    datagrams(test, ns, db, friend, [web, other])
 
     test.eventually("unmeshed caller, no policy", lambda: other.outcomes("db"), ANONYMOUS)
     test.equal("its source address", other.call("db")[0].source, other.address)
@@ -64,7 +64,7 @@ def refusing_pod(test: Trial, ns: Namespace, shut: Pod, friend: Pod, web: Pod) -
         test.equal(f"refusing pod is reached through {node.name}", outside.reaches(url), False)
 
 
-def datagrams(test: Trial, ns: Namespace, db: Pod, clients: list[Pod]) -> None:
+def datagrams(test: Trial, ns: Namespace, db: Pod, friend: Pod, clients: list[Pod]) -> None:
     ns.service("db-udp", ports=[{"port": 70, "targetPort": 8080, "protocol": "UDP"}])
 
     def answered() -> set[bool]:
@@ -74,6 +74,7 @@ def datagrams(test: Trial, ns: Namespace, db: Pod, clients: list[Pod]) -> None:
     test.eventually("UDP without a policy", answered, {True})
     ns.allow("db-udp", "friend")
     test.eventually("UDP of denied callers", answered, {False})
+    test.eventually("UDP of an allowed caller", lambda: friend.call("udp://db-udp:70")[0].error, "")
     everyone = [{"action": "allow", "from": [{"cidr": "0.0.0.0/0"}, {"cidr": "::/0"}]}]
     ns.patch("AccessPolicy", "db-udp", spec={"rules": everyone})
     test.eventually("UDP that a rule allows from all addresses", answered, {True})

@@ -146,6 +146,36 @@ def restart_with_one_down(test: Trial) -> None:
         test.eventually("a new policy", lambda: pod.outcomes("api"), DENIED)
 
 
+def stopped_sidecar(test: Trial) -> None:
+    """A pod whose sidecar is dead refuses `connect()`, also after a gateway has restarted."""
+    ns = test.namespace()
+    ns.service("db", clusterIP="None")
+    db, web = ns.pod("db", 2), ns.pod("web", 1)
+    ns.wait_ready()
+
+    def is_refused() -> bool:
+        return "refused" in web.call(f"tcp://{db.at()}")[0].error
+
+    test.eventually("with a sidecar", lambda: web.outcomes(db.at()), MESH)
+    # The kubelet doubles its delay each time, and waits for 40 s after the fourth.
+    for _ in range(3):
+        wait_for("a new sidecar", partial(db.has_replaced, "causeway", db.kill("causeway")), 60)
+    killed = db.kill("causeway")
+    test.eventually("refused after the sidecar's death", is_refused, True)
+    restart_gateways(GATEWAYS[:1])
+    end = time.monotonic() + 3
+    refusals = set[bool]()
+
+    def probe() -> bool:
+        refusals.add(is_refused())
+        return time.monotonic() > end
+
+    wait_for("the sidecars have the new gateway", probe)
+    test.equal("the sidecar is still dead", db.has_replaced("causeway", killed), False)
+    test.equal("refused with a new gateway", refusals, {True})
+    test.eventually("with the next sidecar", lambda: web.outcomes(db.at()), MESH, 90)
+
+
 def secret_conflicts() -> int:
     pattern = r'apiserver_request_total{code="409".*resource="secrets".* (\d+)'
     return sum(map(int, re.findall(pattern, api().call("GET", "/metrics"))))
