@@ -9,7 +9,7 @@ from harness.namespace import Namespace, probe
 from harness.pod import Pod
 from harness.tasks import run, wait_for
 from harness.trial import Trial
-from harness.workload import DENIED, MESH
+from harness.workload import MESH
 
 # Whatever reaches a pod with this annotation has passed through the mesh.
 REFUSE = {"causeway.mesh/inbound": "refuse"}
@@ -57,7 +57,8 @@ def traefik(test: Trial) -> None:
     test.eventually("pods", lambda: seen("pod"), {"shop-2", "shop-3"})
     ns.delete("AccessPolicy", "shop")
     ns.allow("shop", "nobody")
-    test.eventually("after the policy changed", lambda: seen("outcome"), DENIED)
+    # Traefik's own sidecar removes `causeway-reason` from the response that Traefik passes on.
+    test.eventually("after the policy changed", lambda: seen("outcome"), {"403 "})
 
 
 def prometheus(test: Trial) -> None:
