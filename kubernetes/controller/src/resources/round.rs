@@ -298,12 +298,9 @@ impl ResourceReconciler {
         Ok(refusal)
     }
 
-    /// Deletes the empty service that the export of an unknown one has created.
+    /// Deletes the empty service that an export has created, if no Service of that name has joined
+    /// the mesh. No object owns it, so nothing else would.
     async fn remove_placeholder(&self, name: &str) -> Result<(), GatewayAdminError> {
-        if self.is_known_service(&DocumentId { kind: "Service".to_owned(), name: name.to_owned() })
-        {
-            return Ok(());
-        }
         let path = format!("/v1/resources/Service/{name}");
         let is_empty = |list: &Value| list.as_array().is_none_or(Vec::is_empty);
         let removal = async {
