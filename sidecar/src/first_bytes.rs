@@ -7,7 +7,7 @@ mod http_start;
 mod stated_name;
 
 pub(crate) use client_hello::{peek_server_name, tls_fingerprint};
-pub(crate) use http_start::{DetectedProtocol, is_http2, sniff};
+pub(crate) use http_start::{DetectedProtocol, is_http2, sniff, sniff_without_limit};
 pub(crate) use stated_name::peek_stated_name;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -21,7 +21,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep};
 
 /// The longest first message.
-const MAX_BYTES: usize = 16 << 10;
+pub(crate) const MAX_BYTES: usize = 16 << 10;
 /// Time between peeks at a partial message.
 const PEEK_INTERVAL: Duration = Duration::from_millis(2);
 

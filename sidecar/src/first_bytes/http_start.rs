@@ -31,8 +31,17 @@ pub(crate) enum DetectedProtocol {
 /// # Errors
 /// The connection failed.
 pub(crate) async fn sniff(tcp: &TcpStream) -> io::Result<DetectedProtocol> {
+    sniff_with(tcp, REQUEST_LINE_PATIENCE).await
+}
+
+/// Like [`sniff`], however long the client pauses. Close the connection if this is cancelled.
+pub(crate) async fn sniff_without_limit(tcp: &TcpStream) -> io::Result<DetectedProtocol> {
+    sniff_with(tcp, Patience::Unlimited).await
+}
+
+async fn sniff_with(tcp: &TcpStream, patience: Patience) -> io::Result<DetectedProtocol> {
     let classify = |bytes: &[u8]| classify_bytes(&bytes[..bytes.len().min(PEEK_BYTES)]);
-    match peek(tcp, REQUEST_LINE_PATIENCE, classify).await {
+    match peek(tcp, patience, classify).await {
         Ok(protocol) => Ok(protocol),
         Err(PeekError::Io(error)) => Err(error),
         Err(error) => {

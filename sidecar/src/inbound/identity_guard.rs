@@ -6,6 +6,7 @@ use super::InboundProxy;
 use super::call::port_of;
 use super::refusal::StreamRefusal;
 use crate::config::PlaintextMode;
+use crate::first_bytes::MAX_BYTES;
 use crate::quic_stream::{RelayStream, read_ready};
 use crate::relay::RelayPrelude;
 use causeway_model::{Defaults, Protocol};
@@ -13,12 +14,12 @@ use causeway_policy::{InboundPolicy, PortScope};
 use causeway_wire::CloseCode;
 use causeway_wire::data::StreamHeader;
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 
 /// How long a caller that may only send requests can be silent. Load balancers connect in advance.
 pub(super) const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// The content type of the record that starts a TLS connection (RFC 8446 section 5.1).
-pub(super) const TLS_HANDSHAKE: u8 = 22;
+const TLS_HANDSHAKE: u8 = 22;
 
 /// Whether the services in `scope` exist, and all declare HTTP or gRPC.
 pub(super) fn is_declared_http(policy: &InboundPolicy, scope: PortScope<'_>) -> bool {
@@ -45,6 +46,20 @@ pub(super) fn needs_tls(inbound: &InboundProxy, header: &StreamHeader) -> bool {
     port.is_some_and(|port| is_declared_http(&policy, PortScope::Application(port)))
 }
 
+/// Whether a connection's first `bytes` are TLS that no server can take for a request; `None` if
+/// more are needed.
+///
+/// Some servers accept any bytes as a method, so even a valid ClientHello can contain a request
+/// line. A usual one has a line feed early: the number of the extension `supported_groups`.
+pub(super) fn is_tls(bytes: &[u8]) -> Option<bool> {
+    const VERSION: &[u8] = b"HTTP/";
+    if *bytes.first()? != TLS_HANDSHAKE {
+        return Some(false);
+    }
+    let line = &bytes[..bytes.iter().position(|byte| *byte == b'\n')?];
+    Some(!line.windows(VERSION.len()).any(|window| window == VERSION))
+}
+
 /// Returns `prelude` once it has the first bytes of `stream`, or its end.
 ///
 /// # Errors
@@ -53,14 +68,31 @@ pub(super) async fn expect_tls(
     stream: &mut RelayStream,
     prelude: Option<Box<RelayPrelude>>,
 ) -> Result<Box<RelayPrelude>, StreamRefusal> {
+    let deadline = Instant::now() + FIRST_REQUEST_TIMEOUT;
     let mut prelude = prelude.unwrap_or_default();
-    if prelude.received.is_none() {
-        let first = timeout(FIRST_REQUEST_TIMEOUT, read_ready(stream.halves().1)).await;
-        prelude.received = Some(first.map_err(|_elapsed| raw_bytes_refusal())?);
-    }
-    let Some(Ok(Some(chunks))) = &prelude.received else { return Ok(prelude) };
-    match chunks.iter().flatten().next() {
-        Some(&TLS_HANDSHAKE) => Ok(prelude),
-        _ => Err(raw_bytes_refusal()),
+    let mut bytes = Vec::new();
+    loop {
+        let read = match prelude.received.take() {
+            Some(read) => read,
+            None => timeout_at(deadline, read_ready(stream.halves().1))
+                .await
+                .map_err(|_elapsed| raw_bytes_refusal())?,
+        };
+        match read {
+            Ok(Some(chunks)) => chunks.iter().for_each(|chunk| bytes.extend_from_slice(chunk)),
+            Ok(None) if !bytes.is_empty() => return Err(raw_bytes_refusal()),
+            end => {
+                prelude.received = Some(end);
+                return Ok(prelude);
+            }
+        }
+        match is_tls(&bytes) {
+            Some(true) => {
+                prelude.received = Some(Ok(Some(vec![bytes.into()])));
+                return Ok(prelude);
+            }
+            None if bytes.len() < MAX_BYTES => {}
+            _ => return Err(raw_bytes_refusal()),
+        }
     }
 }

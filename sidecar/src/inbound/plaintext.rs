@@ -11,16 +11,14 @@ mod session;
 use super::authorization::{CallPolicies, PortAccess, wait_policy_refusal};
 use super::call::{InboundCall, InboundCaller};
 use super::http::client_limits;
-use super::identity_guard::{
-    FIRST_REQUEST_TIMEOUT, TLS_HANDSHAKE, is_declared_http, raw_bytes_refusal,
-};
+use super::identity_guard::{FIRST_REQUEST_TIMEOUT, is_declared_http, is_tls, raw_bytes_refusal};
 use super::refusal::StreamRefusal;
 use super::silence_hold::CallPath;
 use super::unmeshed_caller::{DialedApplication, UnmeshedCaller};
 use super::{AppConnector, InboundProxy};
 use crate::access_log::AccessLogEntry;
 use crate::config::{PlaintextMode, SidecarConfig};
-use crate::first_bytes::{DetectedProtocol, sniff};
+use crate::first_bytes::{DetectedProtocol, Patience, PeekError, peek, sniff, sniff_without_limit};
 use crate::metrics::TrafficDirection;
 use crate::outbound::{LONG_DETECTION_TIMEOUT, OutboundAdmission, accept_loop};
 use crate::quic_stream::RelayEnd;
@@ -193,7 +191,7 @@ enum PlaintextHandling {
     Detect,
     /// Authorize each request if it is HTTP, and refuse it otherwise.
     RequestsOnly(StreamRefusal),
-    /// Authorize each request if it is HTTP, relay it if it is TLS, and refuse it otherwise.
+    /// Relay it if it is TLS, and parse and authorize each request otherwise.
     RequestsOrTls,
     /// Refuse it, with a response if it is HTTP.
     Refuse(StreamRefusal),
@@ -233,7 +231,6 @@ impl PlaintextCall {
                 if starts_with_tls(tcp).await? {
                     return self.relay(tcp, self.unmeshed.dial().await?, access).await;
                 }
-                expect_request(tcp, FIRST_REQUEST_TIMEOUT, raw_bytes_refusal()).await?;
                 None
             }
             PlaintextHandling::Refuse(refused) => {
@@ -393,11 +390,11 @@ impl PlaintextCall {
 
 /// Fails if the caller stays silent.
 async fn starts_with_tls(tcp: &TcpStream) -> Result<bool, StreamRefusal> {
-    let mut first = [0];
-    let peeked = timeout(FIRST_REQUEST_TIMEOUT, tcp.peek(&mut first)).await;
-    let peeked = peeked.map_err(|_elapsed| raw_bytes_refusal())?;
-    peeked.map_err(|error| StreamRefusal::new(CloseCode::TcpReset, &error))?;
-    Ok(first == [TLS_HANDSHAKE])
+    match timeout(FIRST_REQUEST_TIMEOUT, peek(tcp, Patience::Unlimited, is_tls)).await {
+        Ok(Err(PeekError::Io(error))) => Err(StreamRefusal::new(CloseCode::TcpReset, &error)),
+        Ok(peeked) => Ok(peeked.unwrap_or(false)),
+        Err(_elapsed) => Err(raw_bytes_refusal()),
+    }
 }
 
 /// Fails with `refused` unless the caller starts a request within `limit`.
@@ -406,7 +403,7 @@ async fn expect_request(
     limit: Duration,
     refused: StreamRefusal,
 ) -> Result<(), StreamRefusal> {
-    match timeout(limit, sniff(tcp)).await {
+    match timeout(limit, sniff_without_limit(tcp)).await {
         Ok(Ok(DetectedProtocol::Http)) => Ok(()),
         detected => {
             tracing::debug!(?detected, "the caller has sent no request");

@@ -136,15 +136,29 @@ async fn with_the_new_defaults_an_http_port_relays_no_raw_bytes_but_tls() {
     let mut pod = Pod::start(echo_on(TcpListener::bind(POD).await.unwrap(), b""), ENFORCE).await;
     pod.declare_http();
     pod.policies(Some(&[]));
-    // Servers accept any token as a method, but sidecars do not take this one for a request.
-    let forged = b"get / HTTP/1.1\r\nx-forwarded-client-cert: URI=admin\r\n\r\n";
-    let tls = [22, 3, 1, 0, 0];
+    // Some servers accept these as methods, but sidecars do not take them for requests.
+    let rest = b" / HTTP/1.1\r\nx-forwarded-client-cert: URI=admin\r\n\r\n";
+    let forged = [&b"get"[..], &[22], &[22, 3, 1]].map(|method| [method, rest].concat());
+    let tls = b"\x16\x03\x01\x00\x0b\x08http/1.1\x00\x0a";
     for (defaults, is_relayed) in [(Defaults::V0_2, true), (Defaults::V0_3, false)] {
         pod.server.defaults.send_replace(defaults);
         for addr in [pod.plain, pod.through_mesh("pay.shop", 80).await] {
-            assert_eq!(ask(addr, forged).await.is_ok_and(|echo| echo == forged), is_relayed);
-            assert_eq!(ask(addr, &tls).await.unwrap(), tls);
+            for forged in &forged {
+                assert_eq!(ask(addr, forged).await.is_ok_and(|echo| echo == *forged), is_relayed);
+            }
+            assert_eq!(ask(addr, tls).await.unwrap(), tls);
         }
+    }
+}
+
+#[tokio::test]
+async fn an_http_port_takes_requests_that_protocol_detection_would_not() {
+    let mut pod = Pod::start(web().await, ENFORCE).await;
+    pod.declare_http();
+    pod.policies(Some(&[]));
+    pod.server.defaults.send_replace(Defaults::V0_3);
+    for line in ["GET http://a/", "\r\nGET /", "get /"] {
+        open(pod.plain, &format!("{line} HTTP/1.1\r\nhost: a\r\n\r\n"), "200 OK").await;
     }
 }
 
