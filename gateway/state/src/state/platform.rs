@@ -59,7 +59,9 @@ impl PlatformState {
         workloads: &[WorkloadId],
     ) -> bool {
         let rows = workloads.iter().map(|id| (*id, presence.get(*id).map(|one| &**one.row)));
-        let is_attached = |id: &WorkloadId| presence.get(*id).is_some_and(|one| one.row.attached);
+        // A dead gateway's rows stay for a grace period, and say nothing against the platform.
+        let is_attached =
+            |id: &WorkloadId| presence.get(*id).is_some_and(|one| one.alive && one.row.attached);
         let has_sidecar = |ip| self.workloads.at(ip).iter().any(is_attached);
         self.closed.update(&self.inventory, assignments, rows, has_sidecar)
     }
