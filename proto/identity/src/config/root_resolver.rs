@@ -1,21 +1,29 @@
 //! Appends the root to the server's chain, for clients that have only its fingerprint.
 
-use crate::{BundleStore, Svid, SvidSource};
+use crate::{BundleStore, MAX_CHAIN_LEN, Svid, SvidSource, TrustBundle};
 use arc_swap::ArcSwapOption;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls_pki_types::CertificateDer;
 use std::sync::Arc;
 
-/// Presents the current SVID followed by the root it chains to, which changes with a rotation.
+/// Presents the current SVID followed by the root it chains to, which changes with a rotation. A
+/// root that was renewed with the same key is presented in each version that the bundle has.
 #[derive(Debug)]
 pub(super) struct RootChainResolver {
     svid: SvidSource,
     bundles: BundleStore,
     /// Presented while no bundle contains the SVID's root.
     fallback_root: CertificateDer<'static>,
-    /// The last SVID whose root was found, with its complete chain.
-    cached: ArcSwapOption<(Arc<Svid>, Arc<CertifiedKey>)>,
+    cached: ArcSwapOption<RootedChain>,
+}
+
+/// The complete chain of an SVID, according to a bundle.
+#[derive(Debug)]
+struct RootedChain {
+    svid: Arc<Svid>,
+    bundle: Arc<TrustBundle>,
+    certified: Arc<CertifiedKey>,
 }
 
 impl RootChainResolver {
@@ -29,24 +37,23 @@ impl RootChainResolver {
 
     fn certified_key(&self) -> Arc<CertifiedKey> {
         let svid = self.svid.current();
-        if let Some((_, certified)) =
-            self.cached.load().as_deref().filter(|(of, _)| Arc::ptr_eq(of, &svid))
-        {
-            return Arc::clone(certified);
-        }
         let bundle = self.bundles.get(svid.id().trust_domain());
-        let root = bundle.and_then(|bundle| {
-            let root_fingerprint = bundle.root_of(svid.chain())?;
-            bundle.roots.iter().find(|root| crate::fingerprint(root) == root_fingerprint).cloned()
-        });
+        if let (Some(cached), Some(bundle)) = (self.cached.load().as_deref(), &bundle)
+            && Arc::ptr_eq(&cached.svid, &svid)
+            && Arc::ptr_eq(&cached.bundle, bundle)
+        {
+            return Arc::clone(&cached.certified);
+        }
         let mut certified = CertifiedKey::clone(svid.certified());
-        let Some(root) = root else {
+        let roots = bundle.as_ref().map(|bundle| bundle.roots_of(svid.chain())).unwrap_or_default();
+        if roots.is_empty() {
             certified.cert.push(self.fallback_root.clone());
-            return Arc::new(certified);
-        };
-        certified.cert.push(root.into());
+        }
+        let room = MAX_CHAIN_LEN.saturating_sub(certified.cert.len()).max(1);
+        certified.cert.extend(roots.into_iter().take(room).map(|root| root.to_vec().into()));
         let certified = Arc::new(certified);
-        self.cached.store(Some(Arc::new((svid, Arc::clone(&certified)))));
+        let chain = bundle.map(|bundle| RootedChain { svid, bundle, certified: certified.clone() });
+        self.cached.store(chain.map(Arc::new));
         certified
     }
 }

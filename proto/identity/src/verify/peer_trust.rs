@@ -129,6 +129,16 @@ impl TrustBundle {
         let root = find_anchor(&self.trust_domain, &anchors, chain)?;
         self.roots.get(root).map(|root| fingerprint(root))
     }
+
+    /// All roots that `chain` leads to: several if a root was renewed with the same key.
+    pub(crate) fn roots_of(&self, chain: &[CertificateDer<'_>]) -> Vec<&[u8]> {
+        let anchors = self.anchors().unwrap_or_default();
+        let is_issuer = |anchor: &TrustAnchor<'_>| {
+            find_anchor(&self.trust_domain, std::slice::from_ref(anchor), chain).is_some()
+        };
+        let issuers = self.roots.iter().zip(&anchors).filter(|(_, anchor)| is_issuer(anchor));
+        issuers.map(|(root, _)| root.as_slice()).collect()
+    }
 }
 
 /// The index of the anchor of `trust_domain` that `chain` leads to, as of the leaf's issue time.

@@ -149,3 +149,22 @@ fn lifetimes_are_configurable_and_revocations_outlast_them() {
     let expires = causeway_runtime::clock::unix_secs(svid.not_after());
     assert!(revoked[0]["ends_at"].as_u64().unwrap() > expires, "{revoked}");
 }
+
+#[test]
+fn old_and_new_tokens_work_after_the_root_is_renewed_with_its_key() {
+    let mesh = Mesh::new("renewed-root");
+    let Some(pki) = Pki::new(&mesh) else { return };
+    let iad = pki.cluster("iad", &pki.intermediate("iad", EC)).start();
+    let _before = mesh.sidecar(&iad, "before").start();
+    let token = mesh.ok(&["token", "create", "--account", "old", "--context", "iad"]);
+    let issued = pki.intermediate("iad", EC);
+    pki.renew_root();
+    pki.install("iad", &issued);
+    pki.wait_signer("iad", &issued);
+    assert_eq!(
+        mesh.json(&["ca", "show", "--context", "iad"])["roots"].as_array().unwrap().len(),
+        2
+    );
+    mesh.sidecar(&iad, "new").start();
+    mesh.sidecar(&iad, "old").token(&token).start();
+}

@@ -63,6 +63,12 @@ impl Pki {
         self.sign(&self.issuing, key, self.days.replace(self.days.get() + 1), &extensions)
     }
 
+    /// Replaces the root's file with a certificate for the same key and subject.
+    pub(crate) fn renew_root(&self) {
+        let renewed = openssl(&self.mesh, "req -x509 -key root.key -days 1999 -subj /CN=Root");
+        fs::write(self.mesh.path("root.crt"), renewed).unwrap();
+    }
+
     /// Overwrites the cluster's files, one after the other.
     pub(crate) fn install(&self, cluster: &str, issued: &Issued) {
         fs::write(self.file(cluster, "key"), &issued.key).unwrap();
