@@ -7,7 +7,7 @@ mod problems;
 use crate::config::SidecarConfig;
 use crate::egress::EgressControl;
 use crate::inbound::AppConnector;
-use crate::ingress::CertificateFiles;
+use crate::ingress::{CertificateFiles, HandshakeFailures};
 use crate::metrics::{SidecarMetrics, TrafficDirection};
 use crate::outbound::PeerPool;
 use crate::peer::{MeshMembership, PeerConnection};
@@ -41,6 +41,8 @@ pub(crate) struct StatusMonitor {
     pub(crate) dns: Option<DnsMetrics>,
     /// The certificates of an ingress. Each check reloads them.
     pub(crate) certificates: Option<CertificateFiles>,
+    /// The failed handshakes of an ingress.
+    pub(crate) handshakes: Option<Arc<HandshakeFailures>>,
     pub(crate) egress: Arc<EgressControl>,
     pub(crate) metrics: SidecarMetrics,
 }
@@ -53,10 +55,12 @@ impl StatusMonitor {
         all.registry(|registry| gauges.register(registry));
         let (measured, latest) = watch::channel((Vec::new(), 0));
         let inbound = self.metrics.direction(TrafficDirection::Inbound);
+        let is_ingress = self.handshakes.is_some();
         self.metrics.traffic.set_status_source(move |status: &mut SidecarStatus| {
             (status.paths, status.cpu_wait_percent) = latest.borrow().clone();
             let open_calls = inbound.open.get() + inbound.requests_open.get();
             status.open_calls = u32::try_from(open_calls).ok();
+            status.is_ingress = is_ingress;
         });
         // the overlay's buffers keep their size until a restart
         let small_buffers = problems::small_socket_buffers(self.overlay.local_addr());
@@ -80,6 +84,7 @@ impl StatusMonitor {
             found.extend(small_buffers.clone());
             let certificates = self.certificates.as_mut().map(CertificateFiles::reload);
             found.extend(problems::ingress_certificates(&certificates.unwrap_or_default()));
+            found.extend(self.handshakes.iter().flat_map(|all| problems::failing_handshakes(all)));
             for reason in problems::REASONS {
                 let of_reason: Vec<_> = found.extract_if(.., |one| one.reason == reason).collect();
                 gauges.set_problems(reason, of_reason.len());

@@ -11,6 +11,7 @@ mod namespace_view;
 mod onset;
 mod overload;
 mod ranking;
+mod recent_changes;
 mod selection;
 mod service_traffic;
 mod sidecars;
@@ -128,6 +129,11 @@ async fn diagnose_cluster(
     let causes = reported.views.into_values().flatten().chain(reported.causes).collect();
     let mut causes = traffic::compute(state, move |_| ranking::rank(causes, &reported.edges)).await;
     cache.first_noticed.apply(&mut causes, at);
+    let causes = traffic::compute(state, move |state| {
+        recent_changes::add(&state.replica.catalog(), &mut causes, at);
+        causes
+    })
+    .await;
     let diagnosis = Arc::new(Diagnosis {
         cluster: state.replica.node.cluster().name.to_string(),
         at,

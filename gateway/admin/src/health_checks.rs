@@ -28,6 +28,7 @@ mod reason;
 mod registry;
 pub(crate) mod rejected_objects;
 mod releases;
+mod restores;
 pub(crate) mod scans;
 mod service_health;
 mod siblings;
@@ -102,6 +103,7 @@ fn check_state(state: &GatewayState, current: &Result<(), ProposeError>) -> Chec
     for check in check_attestors(&state.replica, &state.attestors) {
         found.add(Reason::AttestorUnavailable, &here, check);
     }
+    restores::check_restore(state, &mut found);
     federation::check(&state.replica.catalog(), &mut found);
     check_import_limits(&state.replica, &state.links, &mut found);
     found.add(Reason::MixedReleases, &cluster, check_releases(state, now));

@@ -6,6 +6,7 @@
 //! reader costs no memory.
 
 mod close_reason;
+mod copies;
 mod descriptions;
 mod endpoint_updates;
 mod evacuations;
@@ -23,7 +24,7 @@ mod transit_announcer;
 use crate::timeouts::{CLOSE_TIMEOUT, HELLO_TIMEOUT, WRITE_TIMEOUT};
 use crate::transit::{DirectSession, RelayedSession};
 use causeway_catalog::LinkRecord;
-use causeway_gateway_state::link_health::LinkDialFailure;
+use causeway_gateway_state::link_health::{LinkDialFailure, LinkDialFault};
 use causeway_gateway_state::telemetry::link_queries::LinkConnection;
 use causeway_gateway_state::{ClusterReplica, GatewayState, LinkTable, SessionMeter, StateChange};
 use causeway_model::{ClusterFacts, Epoch, NodeId, Revision};
@@ -144,7 +145,7 @@ pub(crate) async fn run(
     if matches!(end, LinkCloseReason::RemovedByPeer) {
         registry_updates::remove_link(state, &peer);
     }
-    if dialled && !hello_done {
+    if dialled && !hello_done || end.dial_fault() == LinkDialFault::OtherCopy {
         let failure = LinkDialFailure::new(end.dial_fault(), format!("{remote}: {end}"));
         peer.record_dial_failure(&state.links, failure);
     }
@@ -202,6 +203,10 @@ async fn session(
     frames: &mut FrameReader,
     hello_done: &mut bool,
 ) -> LinkCloseReason {
+    let former_denials = match copies::admit(state, peer).await {
+        Ok(denials) => denials,
+        Err(end) => return end,
+    };
     // Subscribe before reading any state, so that no change is missed.
     let changes = state.changes.subscribe();
     let mut statements = StatementExchange::new(state, peer);
@@ -219,6 +224,10 @@ async fn session(
         Err(end) => return end,
     };
     *hello_done = true;
+    if let Some(denials) = former_denials {
+        // If the writer is gone, its error ends the connection.
+        let _ = queue.send(denials.into()).await;
+    }
     let skew = clock_skew(hello.unix_time, unix_now());
     let Some(feed) = open.hello_done(&hello.version, skew) else {
         send_unlink(&mut statements, &queue).await;
@@ -258,7 +267,9 @@ async fn session(
         incoming,
         limits,
         meter,
+        was_listed: false,
     };
+    session.was_listed = session.is_listed();
     let end = session.run(frames, changes).await;
     let end = match end {
         // A message may arrive between the removal of the link and its notification.
@@ -377,6 +388,8 @@ struct LinkSession<'h> {
     incoming: IncomingHandler<'h>,
     limits: LinkRateLimits,
     meter: SessionMeter,
+    /// Whether the registry has listed the peer as a gateway of its cluster.
+    was_listed: bool,
 }
 
 impl LinkSession<'_> {
@@ -526,7 +539,21 @@ impl LinkSession<'_> {
             }
             next = changes.try_recv();
         }
-        if catalog { self.check_link() } else { Ok(()) }
+        if !catalog {
+            return Ok(());
+        }
+        self.check_link()?;
+        let is_listed = self.is_listed();
+        if std::mem::replace(&mut self.was_listed, is_listed) && !is_listed {
+            return Err(LinkCloseReason::ReplacedCopy);
+        }
+        Ok(())
+    }
+
+    fn is_listed(&self) -> bool {
+        let catalog = self.state.replica.catalog();
+        let link = catalog.link_by_id(self.peer.cluster.id);
+        link.is_some_and(|link| link.gateways.contains_key(&self.peer.node))
     }
 
     /// Checks that the link has not been removed or replaced.

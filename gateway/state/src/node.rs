@@ -23,7 +23,7 @@ mod seal_store;
 
 pub use address_conflict::AddressOccupant;
 pub use ca_files::{CaFileError, CaFiles};
-pub(crate) use data_dir::{GatewayDataDir, encode_roots};
+pub(crate) use data_dir::{GatewayDataDir, encode_roots, read_seal_keys};
 pub use seal_ring::SealKeyRing;
 pub use seal_store::SealKeyStore;
 

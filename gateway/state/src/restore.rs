@@ -5,11 +5,15 @@
 //! removed permanently, because their replicas belong to the lost Raft group and two groups would
 //! diverge. [`recover`] does the same in place from a stopped gateway's registry.
 
+mod contents;
 mod recover;
 
+pub use contents::{BackupContents, UsableSecrets};
 pub use recover::{Recovered, recover};
 
-use crate::node::{GatewayDataDir, NodeError, NodeFile, SealKeyRing, ca_key, encode_roots};
+use crate::node::{
+    GatewayDataDir, NodeError, NodeFile, SealKeyRing, ca_key, encode_roots, read_seal_keys,
+};
 use causeway_catalog::ClusterState;
 use causeway_identity::{IdentityError, SVID_TTL, SealKey, Svid};
 use causeway_model::{
@@ -99,6 +103,69 @@ pub struct Restored {
     pub created_at: u64,
     /// The removed gateways.
     pub removed: Vec<NodeId>,
+    /// What the registry has.
+    pub contents: BackupContents,
+}
+
+/// What a restore would bring back.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Rehearsal {
+    /// The cluster.
+    pub cluster: ClusterName,
+    /// The backup's revision.
+    pub revision: Revision,
+    /// When the backup was taken, in seconds since the Unix epoch.
+    pub created_at: u64,
+    /// The release that took it.
+    pub release: String,
+    /// Whether its certificate authority has expired.
+    pub is_ca_expired: bool,
+    /// What it has.
+    pub contents: BackupContents,
+}
+
+/// Checks that `backup` can be restored with the key in `seal_key_file`. Writes nothing, and
+/// contacts nobody.
+///
+/// # Errors
+/// As for [`restore`].
+pub fn rehearse(
+    backup: &[u8],
+    from: &Path,
+    seal_key_file: &Path,
+) -> Result<Rehearsal, RestoreError> {
+    let backup = read(backup, from)?;
+    let keys = read_seal_keys(seal_key_file)?;
+    let (cluster, ring) = unseal(&backup, &keys, seal_key_file)?;
+    let svid = issue_svid(&cluster, &ring, NodeId(1))?;
+    Ok(Rehearsal {
+        is_ca_expired: svid.not_after() <= SystemTime::now(),
+        contents: BackupContents::of(&backup.catalog, causeway_runtime::clock::unix_now()),
+        cluster: backup.cluster,
+        revision: backup.revision,
+        created_at: backup.created_at,
+        release: backup.release,
+    })
+}
+
+fn read(backup: &[u8], from: &Path) -> Result<RegistryBackup, RestoreError> {
+    RegistryBackup::read(backup)
+        .map_err(|source| RestoreError::Backup { path: from.to_owned(), source })
+}
+
+/// Finds the keys that open the backup's certificate authority.
+fn unseal(
+    backup: &RegistryBackup,
+    keys: &[SealKey],
+    seal_key_file: &Path,
+) -> Result<(ClusterState, SealKeyRing), RestoreError> {
+    let cluster = backup.catalog.cluster().cloned().ok_or(StoreError::NotInitialised)?;
+    let ring = SealKeyRing::open(&backup.trust_domain, &cluster.ca, keys).ok_or_else(|| {
+        let path = seal_key_file.to_owned();
+        let cause = IdentityError::Unseal.to_string();
+        RestoreError::WrongKey { path, cluster: backup.cluster.clone(), cause }
+    })?;
+    Ok((cluster, ring))
 }
 
 /// Initializes `data_dir` for a new gateway with the registry from `backup`. No gateway may be
@@ -112,8 +179,7 @@ pub fn restore(
     data_dir: &Path,
     seal_key_file: &Path,
 ) -> Result<Restored, RestoreError> {
-    let backup = RegistryBackup::read(backup)
-        .map_err(|source| RestoreError::Backup { path: from.to_owned(), source })?;
+    let backup = read(backup, from)?;
     let files = GatewayDataDir::open(data_dir)?;
     if files.load_node()?.is_some() {
         return Err(RestoreError::Occupied { path: data_dir.to_owned() });
@@ -131,14 +197,8 @@ fn write_data_dir(
 ) -> Result<Restored, RestoreError> {
     let mut catalog = backup.catalog.clone();
     let removed: Vec<NodeId> = catalog.gateways().map(|gateway| gateway.node).collect();
-    let Some(cluster) = catalog.cluster().cloned() else {
-        return Err(StoreError::NotInitialised.into());
-    };
-    let ring = SealKeyRing::open(&backup.trust_domain, &cluster.ca, keys).ok_or_else(|| {
-        let path = seal_key_file.to_owned();
-        let cause = IdentityError::Unseal.to_string();
-        RestoreError::WrongKey { path, cluster: backup.cluster.clone(), cause }
-    })?;
+    let (cluster, ring) = unseal(&backup, keys, seal_key_file)?;
+    let now = causeway_runtime::clock::unix_now();
     let node = NodeId(rand::random::<u64>().max(1));
     let svid = issue_svid(&cluster, &ring, node)?;
     // The gateway publishes its addresses when it starts.
@@ -149,7 +209,7 @@ fn write_data_dir(
         cluster_addrs: Vec::new(),
         link_addrs: Vec::new(),
     };
-    catalog.replace_gateways(facts.clone(), causeway_runtime::clock::unix_now());
+    catalog.replace_gateways(facts.clone(), now);
     catalog.start_incarnation(Incarnation(rand::random()));
     let mut restored = Restored {
         cluster: backup.cluster.clone(),
@@ -158,10 +218,10 @@ fn write_data_dir(
         continues_after: Revision(0),
         created_at: backup.created_at,
         removed,
+        contents: BackupContents::of(&catalog, now),
     };
     let registry = files.registry_dir();
     causeway_runtime::files::create_private_dir(&registry).map_err(NodeError::from)?;
-    let now = causeway_runtime::clock::unix_now();
     restored.continues_after =
         causeway_store::restore(&StoreConfig::new(registry, node), backup, catalog, now)?;
     files.save_identity(&svid)?;

@@ -92,6 +92,9 @@ codes! {
     /// The peer's certificate was revoked.
     Revoked = 13,
         "the certificate was revoked";
+    /// The sender follows another copy of the peer's cluster.
+    OtherCopy = 14,
+        "it follows another copy of this cluster";
 
     /// The TCP connection behind the stream was reset by the application or its peer.
     TcpReset = 32,

@@ -18,8 +18,8 @@ use crate::view::{
     BundleView, EndpointView, ExportSummary, OfferDnsListing, PolicyDigest, Refusal, VersionInfo,
 };
 use causeway_model::{
-    ClusterFacts, ClusterId, Epoch, GatewayFacts, NodeId, Revision, ServiceHandle, ServiceName,
-    Since, WorkloadId,
+    ClusterFacts, ClusterId, Epoch, GatewayFacts, NodeId, Revision, Revocation, ServiceHandle,
+    ServiceName, Since, WorkloadId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -108,6 +108,20 @@ pub struct Facts {
     /// Whether its operator has paused the link, so that it shares nothing.
     pub paused: bool,
 }
+
+/// What the receiver's cluster had denied before it was restored, according to the sender.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FormerDenials {
+    /// Its revocations.
+    #[serde(deserialize_with = "at_most::<_, _, { Revocation::MAX_PER_DOMAIN }>")]
+    pub revoked: Vec<Revocation>,
+    /// The members of its federation that it refused.
+    #[serde(deserialize_with = "at_most::<_, _, MAX_REFUSED>")]
+    pub refused: Vec<ClusterId>,
+}
+
+/// Maximum number of clusters in [`FormerDenials`]: more than a federation has.
+pub const MAX_REFUSED: usize = 1024;
 
 /// Everyone in the sender's cluster has applied the receiver's [`Facts`] of this revision.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -375,6 +389,8 @@ messages! {
         25 = MemberRoutes(MemberRoutes),
         /// The evacuations of the sender's cluster.
         30 = Evacuations(PeerEvacuations),
+        /// What a restore may have undone.
+        31 = FormerDenials(FormerDenials),
     }
 }
 

@@ -228,6 +228,9 @@ pub struct SidecarStatus {
     /// Its open inbound connections, requests and UDP flows. `None` from earlier releases.
     #[serde(with = "Since::<5>")]
     pub open_calls: Option<u32>,
+    /// Whether it accepts clients outside the mesh.
+    #[serde(with = "Since::<5>")]
+    pub is_ingress: bool,
 }
 
 /// A QUIC connection to another sidecar.

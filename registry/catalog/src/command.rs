@@ -65,6 +65,7 @@ macro_rules! bodies {
                 // What some commands are listed as, depending on their content.
                 CreateCredential = "create-credential",
                 SetDefaults = "set-defaults",
+                Restore = "restore",
                 AdmitMember = "admit-member",
                 LabelMember = "label-member",
                 PromoteMember = "promote-member",

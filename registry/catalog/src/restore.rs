@@ -1,6 +1,7 @@
 //! Adjusts a catalog that is restored from a backup.
 
-use crate::Catalog;
+use crate::catalog::CommandContext;
+use crate::{AuditEntry, Catalog, CommandName};
 use causeway_model::{GatewayFacts, Revision};
 
 impl Catalog {
@@ -20,6 +21,19 @@ impl Catalog {
             cluster.ca.roots_changed = revision;
         }
         self.links.update_where(|_| true, |link| link.trust_changed = revision);
+    }
+
+    /// Adds an audit entry for a restore `at` a time, from the state that was `taken_at` an earlier
+    /// one. Both are in seconds since the Unix epoch.
+    pub fn record_restore(&mut self, from: Revision, taken_at: u64, at: u64) {
+        let context = CommandContext { revision: self.revision, at, by: "restore" };
+        let subject = format!("revision {from}, from {} s earlier", at.saturating_sub(taken_at));
+        self.push_audit(context, CommandName::Restore.as_str(), &subject, None);
+    }
+
+    /// The latest restore that the audit log still has.
+    pub fn last_restore(&self) -> Option<&AuditEntry> {
+        self.audit().filter(|entry| entry.command == CommandName::Restore.as_str()).last()
     }
 
     /// Replaces all gateways with `gateway`. The others are permanently removed at `at` (seconds

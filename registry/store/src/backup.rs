@@ -23,8 +23,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 const MAGIC: &[u8; 16] = b"CAUSEWAY-BACKUP\n";
-/// Upper bound on a cluster's rate of change.
-const REVISIONS_PER_SECOND: u64 = 1_000;
 
 /// Why a file cannot be restored.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -180,9 +178,9 @@ impl RegistryBackup {
 /// voter. `catalog` is the backup's or is derived from it, and must list the node as a gateway for
 /// clients to find it. Blocks.
 ///
-/// Returns the starting revision: [`REVISION_GAP`] after the backup's, plus 1,000 per second of its
-/// age at `now` (seconds since the Unix epoch). That is newer than any revision issued since the
-/// backup, by the lost cluster or by an earlier restore.
+/// Returns the starting revision: [`REVISION_GAP`] for each second from the Unix epoch to `now`,
+/// and at least that gap after the backup's. So it is newer than any revision of the lost cluster,
+/// or of an earlier restore from any backup.
 ///
 /// # Errors
 /// A database already exists, the settings are invalid, or the disk fails. No usable database is
@@ -198,10 +196,10 @@ pub fn restore(
     now: u64,
 ) -> Result<Revision, StoreError> {
     config.raft_config()?;
-    let age = now.saturating_sub(backup.created_at).saturating_mul(REVISIONS_PER_SECOND);
     let newest = backup.revision.0.max(catalog.revision().0);
-    let at = Revision(newest.saturating_add(REVISION_GAP).saturating_add(age));
+    let at = Revision(newest.saturating_add(REVISION_GAP).max(now.saturating_mul(REVISION_GAP)));
     catalog.rebase(at);
+    catalog.record_restore(backup.revision, backup.created_at, now);
     disk::create(&config.dir, config.node, |transaction, disk| {
         write_restored_state(transaction, config.node, disk, &catalog)
     })?;

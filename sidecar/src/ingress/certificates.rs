@@ -41,13 +41,15 @@ struct LoadedCertificate {
 pub(crate) struct CertificateFiles {
     loaded: Vec<LoadedCertificate>,
     pub(crate) set: Arc<PublicCertificateSet>,
+    /// The exact host names that they should cover.
+    pub(crate) hosts: Vec<String>,
 }
 
 impl CertificateFiles {
     /// An expired certificate is loaded, so that it does not stop the other hosts. Blocks.
     pub(crate) fn load(specs: &[CertificateSpec]) -> Result<Self, CertificateFileError> {
         let loaded = specs.iter().filter_map(|spec| read(spec, None).transpose());
-        let files = Self { loaded: loaded.collect::<Result<_, _>>()?, set: Arc::default() };
+        let files = Self { loaded: loaded.collect::<Result<_, _>>()?, ..Self::default() };
         files.publish();
         Ok(files)
     }
@@ -75,6 +77,9 @@ impl CertificateFiles {
         if has_changed {
             self.publish();
         }
+        let uncovered = self.hosts.iter().filter(|host| !self.set.covers(host));
+        problems
+            .extend(uncovered.map(|host| format!("no certificate is valid for the host {host}")));
         problems
     }
 

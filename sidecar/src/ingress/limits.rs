@@ -1,5 +1,6 @@
 //! Counts connections and open requests, in total and per client.
 
+use super::handshakes::HandshakeFailures;
 use crate::config::IngressSettings;
 use causeway_http::HttpRefusal;
 use causeway_model::ReasonCode;
@@ -9,11 +10,12 @@ use std::collections::hash_map::Entry;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The limits that all listeners share.
+/// The limits and counts that all listeners share.
 #[derive(Clone)]
 pub(crate) struct IngressLimits {
     pub(crate) connections: Arc<ClientQuota>,
     pub(crate) requests: Arc<ClientQuota>,
+    pub(crate) handshakes: Arc<HandshakeFailures>,
 }
 
 impl IngressLimits {
@@ -27,6 +29,7 @@ impl IngressLimits {
         Self {
             connections: quota("connections", None),
             requests: quota("open requests", settings.max_requests),
+            handshakes: Arc::default(),
         }
     }
 }

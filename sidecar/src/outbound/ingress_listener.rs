@@ -79,7 +79,15 @@ impl IngressListener {
         let port = &self.port;
         let deadline = Instant::now() + HEADER_TIMEOUT;
         ClientSocket::limit(&tcp, port.settings.client_timeout.get());
-        let peer = by(deadline, self.peer_address(&mut tcp, from)).await?;
+        let local_port = tcp.local_addr().map_or(0, |addr| addr.port());
+        let handshakes = &port.limits.handshakes;
+        let count_failure = |end: &EarlyEnd| {
+            if let Some(refusal) = end {
+                handshakes.record_failure(local_port, &refusal.text, std::time::Instant::now());
+            }
+        };
+        let peer =
+            by(deadline, self.peer_address(&mut tcp, from)).await.inspect_err(count_failure)?;
         access.src_addr = Some(peer);
         let is_limited = !port.is_trusted_proxy(peer.ip());
         let client_permit =
@@ -88,13 +96,15 @@ impl IngressListener {
         let mut tls = port.tls.clone();
         let settings = &port.settings;
         if tls.is_some() && (settings.from_controller || !settings.tls_passthrough.is_empty()) {
-            let name = server_name.insert(Box::pin(by(deadline, peek_server_name(&tcp))).await?);
+            let name = Box::pin(by(deadline, peek_server_name(&tcp))).await;
+            let name = server_name.insert(name.inspect_err(count_failure)?);
             match port.target(name, None) {
                 Ok(target) if target.protocol == IngressProtocol::Passthrough => {
                     let route = target.passthrough_route(name)?;
                     access.service = Some((route.service.clone(), route.port.port));
                     let _open = port.limits.requests.acquire(peer.ip())?;
                     tracing::debug!(name, service = %route, "passing TLS through");
+                    handshakes.record_success(local_port);
                     let protocol = Some(DetectedProtocol::Opaque);
                     Box::pin(self.proxy.proxy_tcp(&tcp, protocol, &route, access)).await;
                     return Ok(());
@@ -119,7 +129,9 @@ impl IngressListener {
             _client_permit: client_permit,
             _permits: [Some(permit), access.descriptor.take()],
         });
-        let (io, version) = Box::pin(by(deadline, handshake(&client, tls))).await?;
+        let (io, version) =
+            Box::pin(by(deadline, handshake(&client, tls))).await.inspect_err(count_failure)?;
+        handshakes.record_success(local_port);
         tracing::debug!(client = %peer, ?version, "serving a client of the ingress");
         Ok(Box::pin(self.proxy.requests.serve_outside(&client, io, version)).await?)
     }

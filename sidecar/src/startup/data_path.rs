@@ -112,6 +112,7 @@ impl DataPathBuilder<'_> {
                 Arc::clone(&outbound.flows).listen(socket, route, ownership),
             );
         }
+        let handshakes = listeners.ingress.as_ref().map(|one| Arc::clone(&one.limits.handshakes));
         let certificates = listeners.ingress.map(|ingress| {
             ingress
                 .start(&outbound.connections, runtime, |spec| route(spec, PortKey::tcp(spec.port)))
@@ -130,6 +131,7 @@ impl DataPathBuilder<'_> {
             pool: outbound.pool.clone(),
             app: app.clone(),
             certificates,
+            handshakes,
             egress: Arc::clone(&capture.egress),
             dns: capture.dns_metrics.clone(),
             metrics: self.admission.metrics.clone(),

@@ -33,7 +33,10 @@ impl BoundIngress {
         settings: IngressSettings,
         sockets: &mut StartupSockets,
     ) -> Result<Self, SidecarError> {
-        let certificates = CertificateFiles::load(&settings.certificate)?;
+        let mut certificates = CertificateFiles::load(&settings.certificate)?;
+        let secure = settings.entries().filter(|(protocol, _)| *protocol == IngressProtocol::Https);
+        let hosts = secure.filter_map(|(_, spec)| Some(spec.host.as_ref()?.to_string()));
+        certificates.hosts = hosts.filter(|host| !host.starts_with('*')).collect();
         let tls = TlsAcceptor::from(Arc::clone(&certificates.set).server_config()?);
         let ports: BTreeMap<_, _> =
             settings.entries().map(|(kind, spec)| (spec.listen.addr, kind)).collect();

@@ -5,6 +5,7 @@ use crate::config::CaptureSpec;
 use crate::egress::EgressControl;
 use crate::host_ports::{is_listening, listening_tcp_ports};
 use crate::inbound::AppConnector;
+use crate::ingress::HandshakeFailures;
 use causeway_capture::CaptureMode;
 use causeway_model::{ReasonCode, Transport};
 use causeway_transport::GatewayPathStatus;
@@ -13,15 +14,17 @@ use causeway_wire::telemetry::{SidecarProblem, bounded_text};
 use rustix::net::sockopt::{ip_mtu, ipv6_mtu};
 use socket2::{Domain, Socket, Type};
 use std::net::SocketAddr;
+use std::time::Instant;
 
 /// The reasons of all problems.
-pub(super) const REASONS: [ReasonCode; 8] = [
+pub(super) const REASONS: [ReasonCode; 9] = [
     ReasonCode::DnsLoop,
     ReasonCode::SmallSocketBuffers,
     ReasonCode::WrongLocalPort,
     ReasonCode::MtuTooSmall,
     ReasonCode::CertificateExpired,
     ReasonCode::IngressCertificate,
+    ReasonCode::IngressHandshakes,
     ReasonCode::EgressUnenforced,
     ReasonCode::EgressDenied,
 ];
@@ -62,6 +65,12 @@ pub(super) fn expired_certificate(expires_at: u64, now: u64) -> Option<SidecarPr
 /// An ingress's certificates that expire, or whose replacements are invalid.
 pub(super) fn ingress_certificates(texts: &[String]) -> Vec<SidecarProblem> {
     texts.iter().map(|text| problem(ReasonCode::IngressCertificate, text)).collect()
+}
+
+/// The ports of an ingress that refuse all their clients.
+pub(super) fn failing_handshakes(failures: &HandshakeFailures) -> Vec<SidecarProblem> {
+    let texts = failures.problems(Instant::now());
+    texts.iter().map(|text| problem(ReasonCode::IngressHandshakes, text)).collect()
 }
 
 /// Reports recent refusals, or a policy that has no effect.

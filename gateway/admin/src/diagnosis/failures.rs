@@ -232,7 +232,7 @@ fn remedy(service: &ServiceTraffic<'_>, reason: Reason, failure: &str) -> String
         ),
         Reason::UnknownService => format!(
             "compare the name and port with `causeway services`; if {name} runs in another \
-             cluster, link it (`causeway link invite`) and run `causeway export {name}` there"
+             cluster, link it (`causeway link invite`) and ask its owner to export it to this one"
         ),
         Reason::NoEndpoints => format!(
             "start the application and its sidecar; `causeway services show {name}` lists the \

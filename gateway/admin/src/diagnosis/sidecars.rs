@@ -119,6 +119,10 @@ fn remedy(reason: Reason) -> String {
         }
         Reason::UdpBlocked => "allow UDP from its host to the gateways, and their replies",
         Reason::IngressCertificate => "renew or correct the files; the ingress reloads them",
+        Reason::IngressHandshakes => {
+            "check that its load balancer and --proxy-protocol-from agree, and that clients use \
+             the port's protocol and trust its certificate"
+        }
         Reason::IngressListener => "correct the Gateway, its certificate or the route",
         Reason::EgressUnenforced => "run a current sidecar with --capture redirect",
         Reason::EgressDenied => {

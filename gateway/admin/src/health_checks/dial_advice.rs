@@ -22,6 +22,14 @@ pub(super) fn apply(check: &mut CheckResult, cluster: &ClusterName, failure: &Li
                  {relink}; if not, find out where its address leads"
             ),
         ),
+        LinkDialFault::OtherCopy => (
+            format!(
+                "{cluster} follows another copy of this cluster: one was restored or recovered"
+            ),
+            "stop the gateways of the copy that you do not want; if this one is still refused, \
+             check its clock, stop it and run `causeway gateways recover` on its data directory"
+                .to_owned(),
+        ),
         LinkDialFault::NotLinked => (
             format!("{cluster} answers, but has no link to this cluster"),
             format!("if `causeway link list` in {cluster} does not show this cluster, {relink}"),

@@ -59,7 +59,8 @@ pub(super) fn check(lost: &[LostSidecarInfo]) -> CheckResult {
     warning(NAME, seen, cause, REMEDY)
 }
 
-/// A cause for each service of a sidecar that this gateway has lost, until that is replaced.
+/// A cause for an ingress, or each service of a sidecar, that this gateway has lost, until that is
+/// replaced.
 pub(crate) fn causes(state: &GatewayState) -> Vec<DiagnosedCause> {
     let catalog = state.replica.catalog();
     let lost = state.telemetry.statuses().lost.clone();
@@ -74,9 +75,14 @@ pub(crate) fn causes(state: &GatewayState) -> Vec<DiagnosedCause> {
         if state.workloads.is_alive(workload) {
             continue;
         }
-        for service in catalog.services_of(identity) {
+        let mut services: Vec<_> =
+            catalog.services_of(identity).map(|service| Some(service.name.to_string())).collect();
+        if services.is_empty() && reported.status.is_ingress {
+            services.push(None);
+        }
+        for service in services {
             let mut at = local(&state.replica, LocationKind::Sidecar, workload);
-            at.service = Some(service.name.to_string());
+            at.service = service;
             at.host = Some(host.clone());
             causes.push(cause(Reason::LostSidecar, at, &detail, REMEDY));
             set_age(causes.last_mut(), Some(since.elapsed()));

@@ -60,6 +60,7 @@ reasons! {
     InvalidCaFiles = "invalid-ca-files", Mesh, "cannot use its CA files";
     CertificateExpiring = "certificate-expiring", Mesh, "has a certificate that expires soon";
     IngressCertificate = "ingress-certificate", Mesh, "has an expiring or invalid certificate";
+    IngressHandshakes = "ingress-handshakes", Client, "refuses all clients of a port";
     IngressListener = "ingress-listener", Mesh, "has a problem with a listener or route";
     EgressUnenforced = "egress-unenforced", Policy, "does not enforce its egress policy";
     EgressDenied = "egress-denied", Policy, "refuses connections that leave the mesh";
@@ -92,6 +93,8 @@ reasons! {
     ServiceConflict = "service-conflict", Policy, "excludes conflicting service definitions";
     ImportLimit = "import-limit", Mesh, "offers more services than can be imported";
     RejectedObject = "rejected-object", Policy, "has Kubernetes objects that were rejected";
+    LostDenial = "lost-denial", Policy, "has lost revocations or refusals in a restore";
+    RestoredRegistry = "restored-registry", Mesh, "was restored to an earlier state";
     PolicyBypass = "policy-bypass", Policy, "has access policies that can be bypassed";
     RemovedMemberLinked = "removed-member-linked", Policy,
         "was removed from the federation but is still linked";

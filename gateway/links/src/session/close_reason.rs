@@ -32,6 +32,12 @@ pub(super) enum LinkCloseReason {
     /// The peer is not the expected gateway.
     #[error("unexpected peer: {0}")]
     WrongPeer(String),
+    /// The peer is a restored copy of a cluster that still responds.
+    #[error("the link stays with another copy of the cluster, which still responds")]
+    SecondCopy,
+    /// The peer's cluster has continued without it.
+    #[error("the gateway was removed from its cluster, or a later restore has replaced it")]
+    ReplacedCopy,
     /// The peer violated the protocol.
     #[error("protocol violation by the peer: {0}")]
     Violation(String),
@@ -85,6 +91,7 @@ impl LinkCloseReason {
             Self::StatementBacklog => CloseCode::Overloaded,
             Self::HelloTimeout => CloseCode::HelloTimeout,
             Self::WrongPeer(_) => CloseCode::WrongIdentity,
+            Self::SecondCopy | Self::ReplacedCopy => CloseCode::OtherCopy,
             Self::Violation(_) => CloseCode::ProtocolViolation,
             Self::Lost(_) | Self::Inconsistent => CloseCode::Internal,
         };

@@ -3,7 +3,7 @@
 
 use super::close_reason::{LinkCloseReason, check_limit};
 use super::outgoing::OutgoingQueue;
-use super::{LinkedGateway, registry_updates};
+use super::{LinkedGateway, copies, registry_updates};
 use crate::health::is_link_gateway;
 use crate::introduction::{check_bundle, check_gateways};
 use crate::transit::DirectSession;
@@ -93,6 +93,9 @@ impl<'h> IncomingHandler<'h> {
             LinkMessage::FactsTaken(FactsTaken { revision }) => {
                 registry_updates::record_confirmation(self.state, self.peer, revision);
             }
+            LinkMessage::FormerDenials(denials) => {
+                self.with_peer(|linked| linked.former_denials = denials);
+            }
             LinkMessage::Heartbeat(heartbeat) => self.handle_heartbeat(now, &heartbeat),
             LinkMessage::PairReports(reports) => {
                 check_limit("gateway pair reports", reports.reports.len(), MAX_PAIR_REPORTS)?;
@@ -175,12 +178,19 @@ impl<'h> IncomingHandler<'h> {
         if self.newest.is_some_and(|newest| newest >= facts.revision) {
             return Ok(());
         }
+        let catalog = self.state.replica.catalog();
+        let link = catalog.link_by_id(self.peer.cluster.id);
+        if link.is_some_and(|link| copies::is_replaced(link, &facts)) {
+            return Err(LinkCloseReason::ReplacedCopy);
+        }
+        let announced = facts.gateways.iter().map(|gateway| gateway.node).collect();
+        self.with_peer(|linked| linked.announced_gateways = announced);
         self.newest = Some(facts.revision);
         self.unapplied = Some((facts.clone(), now));
         // Pending facts are superseded, whether or not these differ from the registry.
         self.facts = None;
         self.facts_due = None;
-        if registry_updates::is_new(&self.state.replica.catalog(), self.peer, &facts) {
+        if registry_updates::is_new(&catalog, self.peer, &facts) {
             let is_leader = self.state.replica.is_leader();
             let delay = if is_leader {
                 Duration::ZERO

@@ -10,6 +10,8 @@ use std::fmt::Display;
 /// What a failed dial shows, from the most conclusive to the least.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LinkDialFault {
+    /// The peer follows another copy of this cluster.
+    OtherCopy,
     /// The peer does not know this cluster.
     NotLinked,
     /// One side finds the other's certificate expired or not valid yet.
@@ -50,10 +52,11 @@ impl From<TlsRefusal> for LinkDialFault {
 
 impl From<&ConnectionError> for LinkDialFault {
     fn from(error: &ConnectionError) -> Self {
-        if close_reason(error) == ReasonCode::NotLinked {
-            return Self::NotLinked;
+        match close_reason(error) {
+            ReasonCode::NotLinked => Self::NotLinked,
+            ReasonCode::OtherCopy => Self::OtherCopy,
+            _ => tls_refusal(error).map_or(Self::Unknown, Self::from),
         }
-        tls_refusal(error).map_or(Self::Unknown, Self::from)
     }
 }
 

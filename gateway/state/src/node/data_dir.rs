@@ -68,18 +68,10 @@ impl GatewayDataDir {
         self.path("registry")
     }
 
-    fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, DiskError> {
-        match read_limited(path, MAX_FILE_BYTES) {
-            Ok(bytes) => Ok(Some(bytes)),
-            Err(error) if error.source.kind() == ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error),
-        }
-    }
-
     /// Loads `node.json`, or returns `None` for an unused directory.
     pub(crate) fn load_node(&self) -> Result<Option<NodeFile>, NodeError> {
         let path = self.path("node.json");
-        let Some(bytes) = self.read(&path)? else {
+        let Some(bytes) = read_optional(&path)? else {
             return self.check_no_orphan_registry().map(|()| None);
         };
         let damaged = |error: serde_json::Error| {
@@ -146,7 +138,7 @@ impl GatewayDataDir {
     pub(crate) fn load_identity(&self, expected: &SpiffeId) -> Result<Svid, NodeError> {
         const FIX: &str = "restore it from a backup, or join with a new --data-dir and a new token";
         let damaged = |cause: String| self.damaged("identity.pem", cause, FIX);
-        let bytes = self.read(&self.path("identity.pem"))?;
+        let bytes = read_optional(&self.path("identity.pem"))?;
         let bytes = bytes.ok_or_else(|| damaged("it is missing".into()))?;
         let text = String::from_utf8(bytes).map_err(|error| damaged(error.to_string()))?;
         let svid = Svid::from_pem(&text).map_err(|error| damaged(error.to_string()))?;
@@ -164,7 +156,7 @@ impl GatewayDataDir {
     /// Loads the join key of an interrupted start, or generates and saves a new one.
     pub(super) fn join_key(&self) -> Result<KeyPair, NodeError> {
         let path = self.path(JOIN_KEY_FILE);
-        if let Some(bytes) = self.read(&path)? {
+        if let Some(bytes) = read_optional(&path)? {
             let fix = "delete it, and join with a new token if the cluster reports that this one \
                 is used up";
             return KeyPair::from_pkcs8(&bytes)
@@ -197,21 +189,8 @@ impl GatewayDataDir {
         if role == GatewayRole::Forwarder {
             return Ok(Vec::new());
         }
-        let damaged = |path: &Path, cause: String| NodeError::Damaged {
-            path: path.display().to_string(),
-            cause,
-            fix: "provide the cluster's seal key: 64 hexadecimal digits, seal.key in the data \
-                directory of any signing gateway",
-        };
-        let read = |path: &Path| {
-            let keys =
-                self.read(path)?.map(|bytes| SealKey::from_lines(&String::from_utf8_lossy(&bytes)));
-            keys.transpose().map_err(|error| damaged(path, error.to_string()))
-        };
-        let path = self.seal_key_file(named);
-        let mut given =
-            read(&path)?.ok_or_else(|| damaged(&path, "the seal key is missing".into()))?;
-        let rotated = read(&self.path(ROTATED_KEYS_FILE))?.unwrap_or_default();
+        let mut given = read_seal_keys(&self.seal_key_file(named))?;
+        let rotated = read_optional_keys(&self.path(ROTATED_KEYS_FILE))?.unwrap_or_default();
         given.retain(|key| !rotated.contains(key));
         Ok([rotated, given].concat())
     }
@@ -226,7 +205,7 @@ impl GatewayDataDir {
 
     /// Allocates the number of this start. It always increases, even if the clock was set back.
     pub(super) fn next_incarnation(&self, now_ms: u64) -> Result<u64, NodeError> {
-        let last = self.read(&self.path("incarnation"))?;
+        let last = read_optional(&self.path("incarnation"))?;
         let last = last.and_then(|bytes| String::from_utf8(bytes).ok()?.trim().parse::<u64>().ok());
         let next = last.map_or(now_ms, |last| now_ms.max(last.saturating_add(1)));
         write_private(self.path("incarnation"), format!("{next}\n").as_bytes())?;
@@ -256,6 +235,34 @@ pub(super) fn decode_roots(
             "restore it from a backup, or join with a new --data-dir",
         )
     })
+}
+
+fn read_optional(path: &Path) -> Result<Option<Vec<u8>>, DiskError> {
+    match read_limited(path, MAX_FILE_BYTES) {
+        Ok(bytes) => Ok(Some(bytes)),
+        Err(error) if error.source.kind() == ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// Reads a file with seal keys.
+pub(crate) fn read_seal_keys(path: &Path) -> Result<Vec<SealKey>, NodeError> {
+    read_optional_keys(path)?.ok_or_else(|| damaged_keys(path, "the seal key is missing".into()))
+}
+
+fn read_optional_keys(path: &Path) -> Result<Option<Vec<SealKey>>, NodeError> {
+    let keys =
+        read_optional(path)?.map(|bytes| SealKey::from_lines(&String::from_utf8_lossy(&bytes)));
+    keys.transpose().map_err(|error| damaged_keys(path, error.to_string()))
+}
+
+fn damaged_keys(path: &Path, cause: String) -> NodeError {
+    NodeError::Damaged {
+        path: path.display().to_string(),
+        cause,
+        fix: "provide the cluster's seal key: 64 hexadecimal digits, seal.key in the data \
+            directory of any signing gateway",
+    }
 }
 
 #[cfg(test)]

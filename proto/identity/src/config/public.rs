@@ -86,6 +86,13 @@ impl PublicCertificateSet {
         self.by_name.store(Arc::new(by_name));
     }
 
+    /// Whether a certificate is valid for `host`, which is in lower case.
+    pub fn covers(&self, host: &str) -> bool {
+        let by_name = self.by_name.load();
+        by_name.contains_key(host)
+            || wildcard_for(host).is_some_and(|name| by_name.contains_key(&name))
+    }
+
     /// Builds a configuration for TLS 1.2 and 1.3 that offers HTTP/2 and HTTP/1.
     ///
     /// # Errors
@@ -102,11 +109,15 @@ impl PublicCertificateSet {
     }
 }
 
+fn wildcard_for(host: &str) -> Option<String> {
+    host.split_once('.').map(|(_, parent)| format!("*.{parent}"))
+}
+
 impl ResolvesServerCert for PublicCertificateSet {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let by_name = self.by_name.load();
         let name = hello.server_name().unwrap_or_default();
-        let wildcard = name.split_once('.').map(|(_, parent)| format!("*.{parent}"));
+        let wildcard = wildcard_for(name);
         let names = [name, wildcard.as_deref().unwrap_or_default(), ""];
         let mut candidates = names.into_iter().filter_map(|name| by_name.get(name)).flatten();
         candidates

@@ -85,6 +85,10 @@ pub(crate) fn messages() -> Examples<LinkMessage> {
         .with("watch-instances", WatchPeerInstances { instances: instances.clone() })
         .with("instances-gone", PeerInstancesGone { instances })
         .with("unlink", Unlink {})
+        .with(
+            "former-denials",
+            FormerDenials { revoked: Vec::new(), refused: vec![facts("phx", 2).id] },
+        )
         .with("facts-taken", FactsTaken { revision: Revision(300) })
         .with("heartbeat", heartbeat())
         .with("pair-reports", pair_reports())

@@ -178,6 +178,7 @@ fn status() -> SidecarStatus {
         paths: vec![path],
         problems: vec![problem],
         open_calls: None,
+        is_ingress: false,
     }
 }
 

@@ -44,16 +44,17 @@ async fn a_restore_continues_after_every_issued_revision() {
     let config = StoreConfig::new(dir.path(), NodeId(7));
     let taken = backup.created_at;
     let after = restore(&config, backup.clone(), backup.catalog.clone(), taken).unwrap();
-    assert_eq!(after, Revision(backup.revision.0 + REVISION_GAP));
+    assert_eq!(after, Revision(taken * REVISION_GAP));
     let again = restore(&config, backup.clone(), backup.catalog.clone(), taken).unwrap_err();
     assert_eq!(again, StoreError::Exists { path: dir.path().join("registry.redb") });
     assert_eq!(again.reason().as_str(), "exists");
 
     let registry = mesh.open_with(config.clone()).await.unwrap();
-    let start = Revision(catalog.revision().0 + REVISION_GAP);
+    let start = after;
     let mut expected = Catalog::clone(&catalog);
     expected.rebase(start);
-    assert_eq!(*registry.catalog(), expected, "all but the revision");
+    expected.record_restore(backup.revision, taken, taken);
+    assert_eq!(*registry.catalog(), expected, "all but the revision and the audit log");
     assert!(registry.is_initialised());
     let done = registry.propose(set_port(3)).await.unwrap();
     assert!(done.revision > start, "{} after {start}", done.revision);
@@ -144,5 +145,5 @@ async fn a_later_restore_has_a_newer_revision() {
     };
     let early = restored(&first, 10);
     let late = restored(&second, 70);
-    assert_eq!(late.0 - early.0, 60_000, "more than the first one can have given out meanwhile");
+    assert_eq!(late.0 - early.0, 60 * REVISION_GAP, "more than the first can have given out");
 }

@@ -1,6 +1,7 @@
 //! `causeway diagnose` names the cause and location of real faults, and `check` reports them too.
 
 mod applications;
+mod changes;
 mod hangs;
 mod hosts;
 mod network;

@@ -5,6 +5,7 @@ mod browser;
 mod external_auth;
 mod failover;
 mod fixture;
+mod outages;
 mod sessions;
 mod slow_clients;
 

@@ -86,6 +86,7 @@ mod recovery;
 mod region_failover;
 mod request_authorization;
 mod request_records;
+mod restored_copies;
 mod revocations;
 mod roles;
 mod rolling_restart;

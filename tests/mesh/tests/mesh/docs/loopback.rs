@@ -120,6 +120,11 @@ fn operations() {
 }
 
 #[test]
+fn disaster_recovery() {
+    follow("docs/disaster-recovery.md");
+}
+
+#[test]
 fn sidecars() {
     let Some(mut terminal) = follow("docs/sidecars.md") else { return };
     let replaced = terminal.job("--service payments.shop:80");
