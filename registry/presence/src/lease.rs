@@ -17,6 +17,8 @@ pub(crate) struct LeaseTable {
     start: Instant,
     /// Every lease counts as renewed at this time or later.
     floor: Instant,
+    /// The latest renewal of any lease.
+    last_renewal: Instant,
     /// Never iterated, so its order does not affect determinism.
     leases: HashMap<WorkloadId, WorkloadLease>,
     schedule: BTreeSet<(u64, WorkloadId)>,
@@ -30,14 +32,26 @@ struct WorkloadLease {
 
 impl LeaseTable {
     pub(crate) fn new(lease: Duration, now: Instant) -> Self {
-        Self { lease, start: now, floor: now, leases: HashMap::new(), schedule: BTreeSet::new() }
+        Self {
+            lease,
+            start: now,
+            floor: now,
+            last_renewal: now,
+            leases: HashMap::new(),
+            schedule: BTreeSet::new(),
+        }
     }
 
     /// Renews the workload's lease. Returns false if it has none.
     pub(crate) fn renew(&mut self, now: Instant, workload: WorkloadId) -> bool {
         let Some(lease) = self.leases.get_mut(&workload) else { return false };
         lease.last_seen = lease.last_seen.max(now);
+        self.last_renewal = self.last_renewal.max(now);
         true
+    }
+
+    pub(crate) fn was_any_renewed_since(&self, time: Instant) -> bool {
+        self.last_renewal >= time
     }
 
     /// Starts or renews a lease.

@@ -1,7 +1,8 @@
 //! Tracks the workloads attached to this gateway: validates their rows, records them in the local
 //! table and the merged view, and expires them.
 //!
-//! The submodules exchange tables with siblings (`replication`) and answer queries (`query`).
+//! The submodules exchange tables with siblings (`replication`), hide outdated rows of dead ones
+//! (`withdrawals`) and answer queries (`query`).
 
 mod outbox;
 mod query;
@@ -10,6 +11,7 @@ mod replication;
 mod sibling;
 #[cfg(test)]
 mod tests;
+mod withdrawals;
 
 pub use sibling::SiblingPresenceStatus;
 
@@ -26,6 +28,7 @@ use std::net::SocketAddr;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Instant;
+use withdrawals::{RecentWithdrawals, WithdrawalCause};
 
 /// The presence state of one gateway.
 ///
@@ -47,6 +50,7 @@ pub struct PresenceTracker {
     lapsed: HashMap<WorkloadId, WorkloadRow>,
     peers: BTreeMap<NodeId, PresenceSibling>,
     view: PresenceView,
+    withdrawals: RecentWithdrawals,
     counters: PresenceCounters,
     /// The latest time passed in.
     now: Instant,
@@ -76,6 +80,7 @@ impl PresenceTracker {
             lapsed: HashMap::new(),
             peers: BTreeMap::new(),
             view,
+            withdrawals: RecentWithdrawals::default(),
             counters: PresenceCounters::default(),
             now,
             stalled: None,
@@ -144,13 +149,10 @@ impl PresenceTracker {
         self.lapsed.remove(&workload);
         self.leases.end(workload);
         self.withdraw(workload);
-        // deregistration overrides older rows from dead siblings
-        for peer in self.peers.values_mut() {
-            if self.isolated {
-                peer.hold_rows_early(now, &self.config, &mut self.view);
-            }
-            peer.drop_orphan(workload, &mut self.view);
+        if self.view.get(workload).is_some_and(|present| !present.alive) {
+            self.view.remove_all(workload);
         }
+        self.record_withdrawal(self.node, workload, WithdrawalCause::Deregistration);
     }
 
     /// Records that a local workload lost its last control connection. Its row stays while probes
@@ -225,22 +227,21 @@ impl PresenceTracker {
             self.counters.expired_leases += 1;
             if let Some(row) = self.own.get(workload).filter(|row| row.attached) {
                 self.lapsed.insert(workload, WorkloadRow::clone(row));
+                self.record_withdrawal(self.node, workload, WithdrawalCause::Silence);
             }
             self.withdraw(workload);
-            self.peers.values_mut().for_each(|peer| {
+            for (&node, peer) in &self.peers {
                 if peer.died_before_lease(now, &self.config) {
-                    if self.isolated {
-                        peer.hold_rows_early(now, &self.config, &mut self.view);
-                    }
-                    peer.drop_orphan(workload, &mut self.view);
+                    self.view.remove(node, workload);
                 }
-            });
+            }
         }
         self.update_isolation(now);
         for peer in self.peers.values_mut() {
             peer.handle_timeout(now, self.isolated, &self.config, &mut self.view);
         }
         self.peers.retain(|_, peer| !peer.is_removable());
+        self.check_withdrawals();
     }
 
     /// A gateway that sees at most half of a cluster of three or more, counting itself, is
@@ -277,7 +278,12 @@ impl PresenceTracker {
             .peers
             .values()
             .filter_map(|peer| peer.next_timeout(self.now, &self.own, &self.config));
-        peers.chain(self.leases.next_deadline()).chain(self.view.events.next_deadline()).min()
+        let own = [
+            self.leases.next_deadline(),
+            self.view.events.next_deadline(),
+            self.withdrawals.next_check,
+        ];
+        peers.chain(own.into_iter().flatten()).min()
     }
 
     /// The next change to the merged view. Workload events precede service events.

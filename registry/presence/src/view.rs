@@ -86,14 +86,18 @@ impl PresenceView {
         self.edit(workload, |gateway_rows| gateway_rows.retain(|entry| entry.node != node));
     }
 
-    /// Marks the row of `node` for `workload` as coming from a live gateway, or from a dead one in
-    /// its grace period.
-    pub(crate) fn set_live(&mut self, node: NodeId, workload: WorkloadId, live: bool) {
+    /// Removes all gateways' rows for `workload`.
+    pub(crate) fn remove_all(&mut self, workload: WorkloadId) {
+        self.edit(workload, Vec::clear);
+    }
+
+    /// Marks the row of `node` for `workload` as coming from a dead gateway in its grace period.
+    pub(crate) fn mark_dead(&mut self, node: NodeId, workload: WorkloadId) {
         self.edit(workload, |gateway_rows| {
             gateway_rows
                 .iter_mut()
                 .filter(|entry| entry.node == node)
-                .for_each(|entry| entry.live = live);
+                .for_each(|entry| entry.live = false);
         });
     }
 
@@ -188,6 +192,12 @@ impl PresenceView {
 
     pub(crate) fn get(&self, workload: WorkloadId) -> Option<WorkloadPresence<'_>> {
         self.entries.get(&workload).and_then(|gateway_rows| summary(gateway_rows))
+    }
+
+    /// The row that `node` reports for `workload`.
+    pub(crate) fn row_from(&self, node: NodeId, workload: WorkloadId) -> Option<&WorkloadRow> {
+        let entry = self.entries.get(&workload)?.iter().find(|entry| entry.node == node)?;
+        Some(&entry.row)
     }
 
     /// All gateways' rows for `workload`, best first.

@@ -179,12 +179,18 @@ impl TableReplica {
         self.staging = None;
     }
 
-    /// Marks the sibling as alive or dead.
+    /// Marks the sibling as alive or dead. Rows that the view has dropped return with it.
     pub(super) fn set_alive(&mut self, alive: bool, view: &mut PresenceView) {
         if self.alive != alive {
             self.alive = alive;
             let current = self.rows.iter().filter(|(_, held)| held.orphan_until.is_none());
-            current.for_each(|(&workload, _)| view.set_live(self.node, workload, alive));
+            for (&workload, held) in current {
+                if alive {
+                    view.put(self.node, held.row.clone(), true);
+                } else {
+                    view.mark_dead(self.node, workload);
+                }
+            }
         }
     }
 
@@ -198,7 +204,7 @@ impl TableReplica {
         for (&workload, held) in &mut self.rows {
             if held.orphan_until.is_none() {
                 held.orphan_until = Some(until);
-                view.set_live(self.node, workload, false);
+                view.mark_dead(self.node, workload);
             }
         }
         self.next_orphan = self.first_orphan();
@@ -257,13 +263,6 @@ impl TableReplica {
     /// Returns, once, the error for this incarnation's first invalid row.
     pub(super) fn take_first_bad(&mut self) -> Option<RowError> {
         self.bad.first.take()
-    }
-
-    pub(super) fn drop_orphan(&mut self, workload: WorkloadId, view: &mut PresenceView) {
-        if self.rows.get(&workload).is_some_and(|held| held.orphan_until.is_some()) {
-            self.rows.remove(&workload);
-            view.remove(self.node, workload);
-        }
     }
 
     pub(super) fn drop_orphans(&mut self, now: Instant, view: &mut PresenceView) {
@@ -517,17 +516,5 @@ mod tests {
         assert_eq!((held(&view), replica.next_orphan()), (vec![1], None));
         replica.clear(&mut view);
         assert_eq!((view.len(), replica.incarnation()), (0, None));
-    }
-
-    #[test]
-    fn dropping_one_orphan_leaves_the_scan_to_the_deadline() {
-        let (mut replica, mut view) = fixture();
-        let until = Instant::now() + Duration::from_secs(5);
-        replica.apply(0, 1, vec![up(1, 1)], ROOM, &mut view);
-        replica.fence(Incarnation(2), until, &mut view);
-        replica.drop_orphan(WorkloadId(1), &mut view);
-        assert_eq!((view.len(), replica.next_orphan()), (0, Some(until)));
-        replica.drop_orphans(until, &mut view);
-        assert_eq!(replica.next_orphan(), None);
     }
 }

@@ -4,6 +4,8 @@ use super::PresenceTracker;
 use super::outbox::RequestedRows;
 use super::replica::RowBudget;
 use super::sibling::PresenceSibling;
+use super::withdrawals::WithdrawalCause;
+use crate::view::PresenceView;
 use crate::{Incarnation, PresenceMessage, PresenceMessageError, RowChange, RowError, WorkloadRow};
 use causeway_model::{NodeId, WorkloadId};
 use std::ops::Bound;
@@ -40,7 +42,7 @@ impl PresenceTracker {
     }
 
     /// Handles a message from the sibling `from`, as authenticated by the transport. It can affect
-    /// only that sibling's rows, and the detached ones that they replace.
+    /// only that sibling's rows, the detached ones that they replace, and those of dead gateways.
     ///
     /// # Errors
     /// The message was rejected and counted; nothing else changed.
@@ -66,11 +68,15 @@ impl PresenceTracker {
         };
         if peer.handle_incarnation(now, incarnation, &self.config, &mut self.view) {
             let draining = draining_workloads(&message);
+            let withdrawn = withdrawn_workloads(&message, from, &self.view);
             let requested = peer.handle_message(now, message, budget, &self.config, &mut self.view);
             self.counters.requests += u64::from(requested);
             self.counters.refused_rows += peer.replica.take_refused();
             self.counters.bad_rows += peer.replica.take_bad();
             draining.into_iter().for_each(|workload| self.drop_outdated_row(workload));
+            for workload in withdrawn {
+                self.record_withdrawal(from, workload, WithdrawalCause::Silence);
+            }
         } else {
             self.counters.fenced_messages += 1;
         }
@@ -130,6 +136,20 @@ fn draining_workloads(message: &PresenceMessage) -> Vec<WorkloadId> {
         _ => None,
     });
     draining.collect()
+}
+
+/// The workloads that `message` removes although they have not moved away from its sender.
+fn withdrawn_workloads(
+    message: &PresenceMessage,
+    sender: NodeId,
+    view: &PresenceView,
+) -> Vec<WorkloadId> {
+    let PresenceMessage::Deltas { changes, .. } = message else { return Vec::new() };
+    let removed = changes.iter().filter_map(|change| match change {
+        RowChange::Gone { workload, .. } => Some(*workload),
+        RowChange::Up(_) => None,
+    });
+    removed.filter(|&id| view.row_from(sender, id).is_some_and(|row| row.attached)).collect()
 }
 
 /// The sender's incarnation; `None` for a request, which names the receiver's.

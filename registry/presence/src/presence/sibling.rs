@@ -5,7 +5,7 @@ use super::outbox::{PresenceOutbox, RequestedRows};
 use super::replica::{ReplicaSyncStatus, RowBudget, TableReplica, TableSnapshotPart};
 use crate::view::PresenceView;
 use crate::{Incarnation, PresenceConfig, PresenceMessage};
-use causeway_model::{Backoff, NodeId, WorkloadId};
+use causeway_model::{Backoff, NodeId};
 use std::time::Instant;
 
 /// A sibling's status, for operators.
@@ -134,6 +134,11 @@ impl PresenceSibling {
     /// Whether it was seen recently.
     pub(super) fn is_alive(&self) -> bool {
         matches!(self.liveness, SiblingLiveness::Alive { .. })
+    }
+
+    /// Whether it is alive, and has sent a message at `time` or later.
+    pub(super) fn was_seen_since(&self, time: Instant) -> bool {
+        matches!(self.liveness, SiblingLiveness::Alive { last_seen } if last_seen >= time)
     }
 
     /// Restarts a dead sibling's grace period, after this gateway stops being isolated.
@@ -280,25 +285,6 @@ impl PresenceSibling {
     /// one.
     pub(super) fn died_before_lease(&self, now: Instant, config: &PresenceConfig) -> bool {
         matches!(self.liveness, SiblingLiveness::Dead { since } if since + config.lease < now)
-    }
-
-    /// Drops an orphaned row for `workload`, which newer information shows to be gone.
-    pub(super) fn drop_orphan(&mut self, workload: WorkloadId, view: &mut PresenceView) {
-        self.replica.drop_orphan(workload, view);
-    }
-
-    /// Starts holding a dead member's rows before its grace period ends. That makes them orphans,
-    /// which newer information can drop; otherwise they would be held for the whole isolation.
-    pub(super) fn hold_rows_early(
-        &mut self,
-        now: Instant,
-        config: &PresenceConfig,
-        view: &mut PresenceView,
-    ) {
-        let is_dead = matches!(self.liveness, SiblingLiveness::Dead { .. });
-        if is_dead && self.member && self.held_until.is_none() {
-            self.hold_rows(now, config, view);
-        }
     }
 
     fn hold_rows(&mut self, now: Instant, config: &PresenceConfig, view: &mut PresenceView) {

@@ -41,11 +41,11 @@ fn gateways_are_ranked_by_live_then_attached_then_local() {
     assert_eq!(view.get(w).unwrap().gateways, [NodeId(3), NodeId(1)]);
     assert_eq!(view.gateway_of(w), Some(NodeId(1)));
     assert_eq!(view.other_gateway_of(w), Some(NodeId(3)));
-    view.set_live(NodeId(2), w, true);
-    view.set_live(NodeId(1), w, false);
+    view.put(NodeId(2), shared(1, &[], true), true);
+    view.mark_dead(NodeId(1), w);
     assert_eq!(view.gateway_of(w), Some(NodeId(2)));
-    view.set_live(NodeId(2), w, false);
-    view.set_live(NodeId(3), w, false);
+    view.mark_dead(NodeId(2), w);
+    view.mark_dead(NodeId(3), w);
     assert!(!view.is_known_elsewhere(w) && view.other_gateway_of(w).is_some());
     let grace = view.get(w).unwrap();
     assert!(!grace.alive && grace.gateways.is_empty());

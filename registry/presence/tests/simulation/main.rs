@@ -119,6 +119,74 @@ fn workloads_that_died_with_their_gateway_are_removed() {
 }
 
 #[test]
+fn a_workload_that_stops_around_the_death_of_one_of_its_gateways_is_soon_gone() {
+    each_seed(300, |seed| {
+        let gateways = 2 + seed % 4;
+        let mut world = World::new(seed, gateways, PresenceConfig::default(), CALM);
+        let ids: Vec<WorkloadId> = (0..30).map(|_| world.birth(2)).collect();
+        let phase = world.rng.below(700);
+        world.run(ms(3000 + phase));
+        let id = ids.into_iter().find(|&id| world.homes(id).len() == 2).unwrap();
+        let gateway = world.homes(id)[0];
+        let stop = if world.rng.percent(30) { World::goodbye } else { World::die };
+        let gap = ms(world.rng.below(2000));
+        if world.rng.percent(50) {
+            world.kill(gateway);
+            world.run(gap);
+            stop(&mut world, id);
+        } else {
+            stop(&mut world, id);
+            world.run(gap);
+            world.kill(gateway);
+        }
+        if world.rng.percent(30) {
+            world.restart(gateway);
+        }
+        // a lease, and a heartbeat or probe that shows the other gateway not to be cut off
+        world.run(ms(2300));
+        for node in world.live() {
+            assert!(!world.workloads_at(node).contains(&id), "{node} of {gateways}");
+        }
+    });
+}
+
+#[test]
+fn a_gateway_that_is_cut_off_briefly_drops_no_workload() {
+    each_seed(40, |seed| {
+        let gateways = 2 + seed % 4;
+        let mut world = World::new(seed, gateways, PresenceConfig::default(), CALM);
+        let ids: Vec<WorkloadId> = (0..30).map(|_| world.birth(2)).collect();
+        let phase = world.rng.below(700);
+        world.run(ms(3000 + phase));
+        let shared: Vec<_> = ids.into_iter().filter(|&id| world.homes(id).len() == 2).collect();
+        (2..=gateways).for_each(|other| world.cut(NodeId(1), NodeId(other)));
+        world.drop_probes_to(NodeId(1));
+        world.run(ms(5000));
+        for (node, id) in world.live().into_iter().flat_map(|n| shared.iter().map(move |w| (n, w)))
+        {
+            assert_eq!(world.saw(node, &PresenceEvent::Gone(*id)), 0, "{id} at {node}");
+        }
+    });
+}
+
+#[test]
+fn a_workload_returns_with_the_only_gateway_that_still_hears_it() {
+    each_seed(10, |seed| {
+        let mut world = World::new(seed, 3, PresenceConfig::default(), CALM);
+        let ids: Vec<WorkloadId> = (0..30).map(|_| world.birth(2)).collect();
+        world.run(ms(3000));
+        let id = ids.into_iter().find(|&id| world.homes(id) == [NodeId(1), NodeId(2)]).unwrap();
+        world.drop_probes_to(NodeId(1));
+        [1, 3].into_iter().for_each(|other| world.cut(NodeId(2), NodeId(other)));
+        world.run(ms(3000));
+        assert!(!world.workloads_at(NodeId(3)).contains(&id));
+        world.heal(NodeId(2), NodeId(3));
+        world.run(ms(200));
+        assert!(world.workloads_at(NodeId(3)).contains(&id));
+    });
+}
+
+#[test]
 fn a_short_partition_is_not_noticed_and_a_long_one_heals() {
     each_seed(10, |seed| {
         for (length, gone) in [(4000, 0), (9000, 1)] {

@@ -53,6 +53,8 @@ pub(crate) struct World {
     gateways: BTreeMap<NodeId, Option<Gateway>>,
     incarnations: BTreeMap<NodeId, u64>,
     cuts: BTreeSet<(NodeId, NodeId)>,
+    /// The gateways that probes do not reach.
+    unreachable: BTreeSet<NodeId>,
     agenda: BTreeMap<(Instant, u64), Action>,
     sequence: u64,
     workloads: BTreeMap<WorkloadId, Workload>,
@@ -76,6 +78,7 @@ impl World {
             gateways: (1..=gateways).map(|node| (NodeId(node), None)).collect(),
             incarnations: BTreeMap::new(),
             cuts: BTreeSet::new(),
+            unreachable: BTreeSet::new(),
             agenda: BTreeMap::new(),
             sequence: 0,
             workloads: BTreeMap::new(),
@@ -187,6 +190,10 @@ impl World {
             self.schedule(NOTICE, Action::PeerDown(a, b));
             self.schedule(NOTICE, Action::PeerDown(b, a));
         }
+    }
+
+    pub(crate) fn drop_probes_to(&mut self, node: NodeId) {
+        self.unreachable.insert(node);
     }
 
     pub(crate) fn heal(&mut self, a: NodeId, b: NodeId) {
@@ -353,9 +360,9 @@ impl World {
             }
             Action::Probe(id) => {
                 if self.workloads.contains_key(&id) {
-                    self.homes(id)
-                        .into_iter()
-                        .for_each(|node| self.with(node, |core, now| core.handle_seen(now, id)));
+                    for node in &self.workloads[&id].homes - &self.unreachable {
+                        self.with(node, |core, now| core.handle_seen(now, id));
+                    }
                     self.schedule(PROBE, Action::Probe(id));
                 }
             }
