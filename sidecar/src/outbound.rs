@@ -53,7 +53,7 @@ pub(crate) use http::ExternalAuthorizer;
 pub(crate) use ingress_listener::IngressListener;
 pub(crate) use intercept::{
     ApplicationPorts, InheritedVipSockets, Interceptor, KubernetesIps, MeshHandle,
-    RegistryAddresses, UdpAliases, VIP_SOCKET_PREFIX, VipListeners, VipSockets,
+    RegistryAddresses, UdpAliasTable, VIP_SOCKET_PREFIX, VipListeners, VipSockets,
 };
 pub(crate) use pool::PeerPool;
 pub(crate) use preconnect::{MAX_PRECONNECTS, Preconnector};

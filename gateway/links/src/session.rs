@@ -203,7 +203,7 @@ async fn session(
     frames: &mut FrameReader,
     hello_done: &mut bool,
 ) -> LinkCloseReason {
-    let former_denials = match copies::admit(state, peer).await {
+    let pre_restore_denials = match copies::admit(state, peer).await {
         Ok(denials) => denials,
         Err(end) => return end,
     };
@@ -224,7 +224,7 @@ async fn session(
         Err(end) => return end,
     };
     *hello_done = true;
-    if let Some(denials) = former_denials {
+    if let Some(denials) = pre_restore_denials {
         // If the writer is gone, its error ends the connection.
         let _ = queue.send(denials.into()).await;
     }

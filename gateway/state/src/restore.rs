@@ -8,7 +8,7 @@
 mod contents;
 mod recover;
 
-pub use contents::{BackupContents, UsableSecrets};
+pub use contents::{BackupContents, ValidCredentials};
 pub use recover::{Recovered, recover};
 
 use crate::node::{
@@ -109,7 +109,7 @@ pub struct Restored {
 
 /// What a restore would bring back.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Rehearsal {
+pub struct VerifiedBackup {
     /// The cluster.
     pub cluster: ClusterName,
     /// The backup's revision.
@@ -133,12 +133,12 @@ pub fn rehearse(
     backup: &[u8],
     from: &Path,
     seal_key_file: &Path,
-) -> Result<Rehearsal, RestoreError> {
+) -> Result<VerifiedBackup, RestoreError> {
     let backup = read(backup, from)?;
     let keys = read_seal_keys(seal_key_file)?;
     let (cluster, ring) = unseal(&backup, &keys, seal_key_file)?;
     let svid = issue_svid(&cluster, &ring, NodeId(1))?;
-    Ok(Rehearsal {
+    Ok(VerifiedBackup {
         is_ca_expired: svid.not_after() <= SystemTime::now(),
         contents: BackupContents::of(&backup.catalog, causeway_runtime::clock::unix_now()),
         cluster: backup.cluster,

@@ -111,7 +111,7 @@ pub struct Facts {
 
 /// What the receiver's cluster had denied before it was restored, according to the sender.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FormerDenials {
+pub struct PreRestoreDenials {
     /// Its revocations.
     #[serde(deserialize_with = "at_most::<_, _, { Revocation::MAX_PER_DOMAIN }>")]
     pub revoked: Vec<Revocation>,
@@ -120,7 +120,7 @@ pub struct FormerDenials {
     pub refused: Vec<ClusterId>,
 }
 
-/// Maximum number of clusters in [`FormerDenials`]: more than a federation has.
+/// Maximum number of clusters in [`PreRestoreDenials`]: more than a federation has.
 pub const MAX_REFUSED: usize = 1024;
 
 /// Everyone in the sender's cluster has applied the receiver's [`Facts`] of this revision.
@@ -390,7 +390,7 @@ messages! {
         /// The evacuations of the sender's cluster.
         30 = Evacuations(PeerEvacuations),
         /// What a restore may have undone.
-        31 = FormerDenials(FormerDenials),
+        31 = PreRestoreDenials(PreRestoreDenials),
     }
 }
 

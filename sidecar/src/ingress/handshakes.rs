@@ -10,7 +10,7 @@ const MIN_FAILURES: u64 = 10;
 const REPORT_PERIOD: Duration = Duration::from_secs(15);
 
 #[derive(Debug)]
-struct FailureRun {
+struct ConsecutiveFailures {
     count: u64,
     last_at: Instant,
     last_error: String,
@@ -18,7 +18,7 @@ struct FailureRun {
 
 /// The failures on each port since its last successful handshake.
 #[derive(Debug, Default)]
-pub(crate) struct HandshakeFailures(Mutex<BTreeMap<u16, FailureRun>>);
+pub(crate) struct HandshakeFailures(Mutex<BTreeMap<u16, ConsecutiveFailures>>);
 
 impl HandshakeFailures {
     pub(crate) fn record_success(&self, port: u16) {
@@ -29,7 +29,10 @@ impl HandshakeFailures {
         let mut ports = self.0.lock();
         let earlier = ports.get(&port).filter(|run| now < run.last_at + REPORT_PERIOD);
         let count = earlier.map_or(1, |run| run.count + 1);
-        ports.insert(port, FailureRun { count, last_at: now, last_error: error.to_owned() });
+        ports.insert(
+            port,
+            ConsecutiveFailures { count, last_at: now, last_error: error.to_owned() },
+        );
     }
 
     /// Describes the ports that serve none of their clients.
@@ -37,7 +40,10 @@ impl HandshakeFailures {
         let mut ports = self.0.lock();
         ports.retain(|_, run| now < run.last_at + REPORT_PERIOD);
         let failing = ports.iter().filter(|(_, run)| run.count >= MIN_FAILURES);
-        let describe = |(port, FailureRun { count, last_error, .. }): (&u16, &FailureRun)| {
+        let describe = |(port, ConsecutiveFailures { count, last_error, .. }): (
+            &u16,
+            &ConsecutiveFailures,
+        )| {
             format!("the last {count} connections to port {port} were refused: {last_error}")
         };
         failing.map(describe).collect()

@@ -15,7 +15,7 @@ mod vip_listeners;
 
 pub(crate) use kubernetes_ips::KubernetesIps;
 pub(crate) use registry_addresses::RegistryAddresses;
-pub(crate) use restricted_udp::UdpAliases;
+pub(crate) use restricted_udp::UdpAliasTable;
 pub(crate) use vip_listeners::{
     ApplicationPorts, InheritedVipSockets, VIP_SOCKET_PREFIX, VipListeners, VipSockets,
 };
@@ -66,7 +66,7 @@ pub(crate) struct MeshHandle {
     pub(crate) names: Arc<NameTable>,
     pub(crate) control: ControlClient,
     pub(crate) vip_range: VipRange,
-    pub(crate) udp_aliases: UdpAliases,
+    pub(crate) udp_aliases: UdpAliasTable,
 }
 
 /// Where a connection to an address that is not virtual goes.

@@ -8,7 +8,7 @@ use crate::egress::{EgressControl, ResolvedHosts};
 use crate::names::{ActiveName, MeshNameResolver, NameTable, ServiceDirectory, WARM_QUEUE_LEN};
 use crate::outbound::{
     ApplicationPorts, FlowRoutes, Interceptor, KubernetesIps, MeshHandle, OutboundAdmission,
-    OutboundComponents, Preconnector, UdpAliases, UdpListener, VipListeners, VipSockets,
+    OutboundComponents, Preconnector, UdpAliasTable, UdpListener, VipListeners, VipSockets,
 };
 use crate::routing::OutboundRoute;
 use crate::socket_ownership::{ListenerTasks, SocketOwnership};
@@ -250,7 +250,7 @@ impl CaptureServices {
             names,
             control,
             vip_range: spec.vip_range,
-            udp_aliases: UdpAliases::default(),
+            udp_aliases: UdpAliasTable::default(),
         });
         self.interceptor.set_mesh(Arc::clone(&mesh));
         if !spec.capture_udp

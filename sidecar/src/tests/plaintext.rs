@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
@@ -160,6 +161,10 @@ async fn an_http_port_takes_requests_that_protocol_detection_would_not() {
     for line in ["GET http://a/", "\r\nGET /", "get /"] {
         open(pod.plain, &format!("{line} HTTP/1.1\r\nhost: a\r\n\r\n"), "200 OK").await;
     }
+    let mut paused = open(pod.plain, "GE", "").await;
+    let longer_than_detection = Duration::from_millis(900);
+    assert!(timeout(longer_than_detection, paused.read_u8()).await.is_err(), "it was not reset");
+    talk(&mut paused, "T / HTTP/1.1\r\nhost: a\r\n\r\n", "200 OK").await;
 }
 
 #[tokio::test]

@@ -27,7 +27,7 @@ const FAILURES: [Reason; 7] = [
 /// Adds them to each of `causes` that has any. `now` is in Unix seconds.
 pub(super) fn add(catalog: &Catalog, causes: &mut [DiagnosedCause], now: u64) {
     for cause in causes {
-        let Some(failure) = FailureStart::of(cause) else { continue };
+        let Some(failure) = FailureOnset::of(cause) else { continue };
         let found: Vec<_> =
             catalog.audit().filter(|entry| failure.follows(catalog, entry)).collect();
         let describe = |entry: &&AuditEntry| {
@@ -42,13 +42,13 @@ pub(super) fn add(catalog: &Catalog, causes: &mut [DiagnosedCause], now: u64) {
 }
 
 /// Which calls fail, and since when.
-struct FailureStart {
+struct FailureOnset {
     reason: Reason,
     service: ServiceName,
     since: u64,
 }
 
-impl FailureStart {
+impl FailureOnset {
     fn of(cause: &DiagnosedCause) -> Option<Self> {
         Some(Self {
             reason: Reason::from_name(&cause.reason).filter(|reason| FAILURES.contains(reason))?,

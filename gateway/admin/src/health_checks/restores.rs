@@ -6,11 +6,11 @@ use causeway_api::LocationKind;
 use causeway_api::check::warning;
 use causeway_api::text::{format_rough_duration, join_limited};
 use causeway_catalog::{AuditEntry, Catalog, MemberStanding};
-use causeway_gateway_state::restore::UsableSecrets;
+use causeway_gateway_state::restore::ValidCredentials;
 use causeway_gateway_state::{GatewayState, LinkedCluster};
 use causeway_model::{Revocation, RevokedSubject, TrustDomain};
 use causeway_runtime::clock::unix_now;
-use causeway_wire::link::FormerDenials;
+use causeway_wire::link::PreRestoreDenials;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -30,7 +30,8 @@ fn recent_restore(catalog: &Catalog) -> Option<(&AuditEntry, Duration)> {
 pub(super) fn check_restore(state: &GatewayState, found: &mut CheckFindings) {
     let catalog = state.replica.catalog();
     let Some((restore, age)) = recent_restore(&catalog) else { return };
-    let UsableSecrets { credentials, tokens } = UsableSecrets::of(&catalog, restore.at, unix_now());
+    let ValidCredentials { credentials, tokens } =
+        ValidCredentials::of(&catalog, restore.at, unix_now());
     let list = |names: Vec<String>| match names.is_empty() {
         true => "none".to_owned(),
         false => join_limited(names, MAX_LISTED, ", "),
@@ -63,7 +64,7 @@ pub(super) fn check_denials(state: &GatewayState, found: &mut CheckFindings) {
     let mut witnesses = Vec::new();
     let mut commands = BTreeSet::new();
     for link in catalog.links() {
-        let lost = |linked: &LinkedCluster| repairs(&catalog, own, &linked.former_denials);
+        let lost = |linked: &LinkedCluster| repairs(&catalog, own, &linked.pre_restore_denials);
         let lost = state.links.with_peer(link.peer.id, lost).unwrap_or_default();
         if !lost.is_empty() {
             witnesses.push(link.peer.name.to_string());
@@ -82,7 +83,7 @@ pub(super) fn check_denials(state: &GatewayState, found: &mut CheckFindings) {
 }
 
 /// The commands that make the `former` denials again, as far as `catalog` lacks them.
-fn repairs(catalog: &Catalog, own: &TrustDomain, former: &FormerDenials) -> Vec<String> {
+fn repairs(catalog: &Catalog, own: &TrustDomain, former: &PreRestoreDenials) -> Vec<String> {
     let is_in_effect = |former: &Revocation| {
         let mut all = catalog.revoked().map(|record| &record.revocation);
         all.any(|one| one.subject == former.subject && one.issued_before >= former.issued_before)

@@ -33,10 +33,16 @@ pub(super) enum LinkCloseReason {
     #[error("unexpected peer: {0}")]
     WrongPeer(String),
     /// The peer is a restored copy of a cluster that still responds.
-    #[error("the link stays with another copy of the cluster, which still responds")]
+    #[error(
+        "the gateway belongs to a restored copy of a linked cluster whose original still runs: \
+         stop the gateways of one of them"
+    )]
     SecondCopy,
     /// The peer's cluster has continued without it.
-    #[error("the gateway was removed from its cluster, or a later restore has replaced it")]
+    #[error(
+        "the gateway was removed from its cluster, or is older than the cluster's last restore: \
+         stop it, or join it again with an empty data directory"
+    )]
     ReplacedCopy,
     /// The peer violated the protocol.
     #[error("protocol violation by the peer: {0}")]

@@ -9,7 +9,7 @@ use causeway_catalog::{Catalog, LinkRecord};
 use causeway_gateway_state::{GatewayState, LinkedCluster};
 use causeway_links::path_health::PairConnectivity;
 use causeway_model::NodeId;
-use causeway_wire::link::{Facts, FormerDenials, MAX_REFUSED};
+use causeway_wire::link::{Facts, MAX_REFUSED, PreRestoreDenials};
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
@@ -28,7 +28,7 @@ const RESPONSE_AGE: Duration = Duration::from_millis(2500);
 pub(super) async fn admit(
     state: &GatewayState,
     peer: &LinkedGateway,
-) -> Result<Option<FormerDenials>, LinkCloseReason> {
+) -> Result<Option<PreRestoreDenials>, LinkCloseReason> {
     let deadline = Instant::now() + ANNOUNCEMENT_TIMEOUT;
     let mut denials = None;
     loop {
@@ -39,7 +39,7 @@ pub(super) async fn admit(
             (is_known(link, linked, peer.node), known_gateway_responds(link, linked, now))
         });
         let Some((false, is_first_alive)) = status else { return Ok(None) };
-        let denials = denials.get_or_insert_with(|| former_denials(&catalog, link));
+        let denials = denials.get_or_insert_with(|| pre_restore_denials(&catalog, link));
         match (now >= deadline, is_first_alive) {
             (true, true) => return Err(LinkCloseReason::SecondCopy),
             (true, false) => return Ok(Some(std::mem::take(denials))),
@@ -71,12 +71,12 @@ fn known_gateway_responds(link: &LinkRecord, linked: &LinkedCluster, now: Instan
     connected.chain(reported.map(|gateway| gateway.node)).any(|node| is_known(link, linked, node))
 }
 
-fn former_denials(catalog: &Catalog, link: &LinkRecord) -> FormerDenials {
+fn pre_restore_denials(catalog: &Catalog, link: &LinkRecord) -> PreRestoreDenials {
     let roster = catalog.federation().map(|federation| &federation.roster);
     let profile =
         roster.zip(link.member).and_then(|(roster, id)| roster.profile(roster.member(&id)?));
     let refused = profile.into_iter().flat_map(|profile| &profile.refuses);
-    FormerDenials {
+    PreRestoreDenials {
         revoked: link.revoked.clone(),
         refused: refused.take(MAX_REFUSED).copied().collect(),
     }

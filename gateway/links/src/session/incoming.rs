@@ -93,8 +93,8 @@ impl<'h> IncomingHandler<'h> {
             LinkMessage::FactsTaken(FactsTaken { revision }) => {
                 registry_updates::record_confirmation(self.state, self.peer, revision);
             }
-            LinkMessage::FormerDenials(denials) => {
-                self.with_peer(|linked| linked.former_denials = denials);
+            LinkMessage::PreRestoreDenials(denials) => {
+                self.with_peer(|linked| linked.pre_restore_denials = denials);
             }
             LinkMessage::Heartbeat(heartbeat) => self.handle_heartbeat(now, &heartbeat),
             LinkMessage::PairReports(reports) => {

@@ -64,9 +64,9 @@ impl LinkRateLimits {
     /// Charges for `message`. Returns whether the next message must wait.
     pub(super) fn charge(&mut self, now: Instant, message: &LinkMessage) -> bool {
         let (bucket, cost) = match message {
-            LinkMessage::Facts(_) | LinkMessage::Evacuations(_) | LinkMessage::FormerDenials(_) => {
-                (&mut self.facts, 1)
-            }
+            LinkMessage::Facts(_)
+            | LinkMessage::Evacuations(_)
+            | LinkMessage::PreRestoreDenials(_) => (&mut self.facts, 1),
             LinkMessage::UseServices(uses) => {
                 (&mut self.demand, units(uses.handles.len(), DEMAND_PER_UNIT))
             }

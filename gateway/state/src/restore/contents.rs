@@ -4,14 +4,14 @@ use causeway_catalog::{Catalog, TokenKind};
 
 /// The secrets of a registry that are accepted now. A restore undoes their later revocation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct UsableSecrets {
+pub struct ValidCredentials {
     /// The holders of personal admin credentials.
     pub credentials: Vec<String>,
     /// The IDs of join tokens.
     pub tokens: Vec<String>,
 }
 
-impl UsableSecrets {
+impl ValidCredentials {
     /// Those that were created up to `until`. Times are in seconds since the Unix epoch.
     pub fn of(catalog: &Catalog, until: u64, now: u64) -> Self {
         let mut usable = Self::default();
@@ -38,7 +38,7 @@ pub struct BackupContents {
     /// The linked clusters.
     pub links: Vec<String>,
     /// What can be used to get in.
-    pub secrets: UsableSecrets,
+    pub secrets: ValidCredentials,
 }
 
 impl BackupContents {
@@ -48,7 +48,7 @@ impl BackupContents {
             access_policies: catalog.access_policies_after(None).count(),
             routes: catalog.routes_after(None).count(),
             links: catalog.links().map(|link| link.peer.name.to_string()).collect(),
-            secrets: UsableSecrets::of(catalog, u64::MAX, now),
+            secrets: ValidCredentials::of(catalog, u64::MAX, now),
         }
     }
 }

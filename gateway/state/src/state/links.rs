@@ -15,7 +15,7 @@ use causeway_model::{
     ClusterId, Epoch, EvacuatedShare, EvacuatedShares, NodeId, Revision, ServiceName,
 };
 use causeway_wire::evacuation::{PeerLimits, ServiceLimits};
-use causeway_wire::link::{Descriptions, FormerDenials, UseServices};
+use causeway_wire::link::{Descriptions, PreRestoreDenials, UseServices};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Deref;
@@ -223,7 +223,7 @@ impl LinkTable {
             exporter: Exporter::new(Epoch(self.replica.node.incarnation())),
             sessions: BTreeMap::new(),
             announced_gateways: BTreeSet::new(),
-            former_denials: FormerDenials::default(),
+            pre_restore_denials: PreRestoreDenials::default(),
             linked_at_startup,
             evacuated: EvacuatedShares::default(),
             evacuated_version: None,
@@ -266,7 +266,7 @@ pub struct LinkedCluster {
     /// Its gateways according to the latest facts, which the registry may not have yet.
     pub announced_gateways: BTreeSet<NodeId>,
     /// What it says that this cluster had denied before a restore.
-    pub former_denials: FormerDenials,
+    pub pre_restore_denials: PreRestoreDenials,
     /// Whether the link existed when this process started.
     linked_at_startup: bool,
     /// The gateway that sent the latest hello, and how many seconds its clock was ahead.

@@ -15,12 +15,12 @@ pub(super) struct RootChainResolver {
     bundles: BundleStore,
     /// Presented while no bundle contains the SVID's root.
     fallback_root: CertificateDer<'static>,
-    cached: ArcSwapOption<RootedChain>,
+    cached: ArcSwapOption<ChainWithRoot>,
 }
 
 /// The complete chain of an SVID, according to a bundle.
 #[derive(Debug)]
-struct RootedChain {
+struct ChainWithRoot {
     svid: Arc<Svid>,
     bundle: Arc<TrustBundle>,
     certified: Arc<CertifiedKey>,
@@ -52,7 +52,8 @@ impl RootChainResolver {
         let room = MAX_CHAIN_LEN.saturating_sub(certified.cert.len()).max(1);
         certified.cert.extend(roots.into_iter().take(room).map(|root| root.to_vec().into()));
         let certified = Arc::new(certified);
-        let chain = bundle.map(|bundle| RootedChain { svid, bundle, certified: certified.clone() });
+        let chain =
+            bundle.map(|bundle| ChainWithRoot { svid, bundle, certified: certified.clone() });
         self.cached.store(chain.map(Arc::new));
         certified
     }

@@ -86,8 +86,8 @@ pub(crate) fn messages() -> Examples<LinkMessage> {
         .with("instances-gone", PeerInstancesGone { instances })
         .with("unlink", Unlink {})
         .with(
-            "former-denials",
-            FormerDenials { revoked: Vec::new(), refused: vec![facts("phx", 2).id] },
+            "pre-restore-denials",
+            PreRestoreDenials { revoked: Vec::new(), refused: vec![facts("phx", 2).id] },
         )
         .with("facts-taken", FactsTaken { revision: Revision(300) })
         .with("heartbeat", heartbeat())

@@ -20,9 +20,9 @@ pub(super) struct UdpDestination {
 
 /// The captured destinations, by the alias under which their datagrams arrive.
 #[derive(Debug, Default)]
-pub(crate) struct UdpAliases(Mutex<BTreeMap<SocketAddr, UdpDestination>>);
+pub(crate) struct UdpAliasTable(Mutex<BTreeMap<SocketAddr, UdpDestination>>);
 
-impl UdpAliases {
+impl UdpAliasTable {
     pub(super) fn find(&self, alias: SocketAddr) -> Option<UdpDestination> {
         self.0.lock().get(&alias).cloned()
     }

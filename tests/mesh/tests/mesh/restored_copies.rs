@@ -8,13 +8,13 @@ use serde_json::Value;
 use std::path::Path;
 
 /// A service in phx, and its client in iad.
-struct Calls {
+struct CrossClusterPair {
     _server: Sidecar,
     client: Sidecar,
     _app: Service,
 }
 
-impl Calls {
+impl CrossClusterPair {
     fn start(mesh: &Mesh, iad: &Cluster, phx: &Cluster) -> Self {
         let app = Service::http("payments");
         let server = mesh.sidecar(phx, "pay").serve(PAY, app.addr()).start();
@@ -70,7 +70,7 @@ fn a_copy_gets_the_links_only_once_the_original_is_silent() {
     let iad = mesh.cluster("iad").start();
     let mut phx = mesh.cluster("phx").start();
     mesh.federate(&[&iad, &phx]);
-    let calls = Calls::start(&mesh, &iad, &phx);
+    let calls = CrossClusterPair::start(&mesh, &iad, &phx);
     let original = phx.gateways[0].node();
     let _copy = start_copy(&mesh, &back_up(&mesh, &phx, "phx.backup"));
     wait_refused(&mesh, "copy");
@@ -87,7 +87,7 @@ fn a_copy_gets_the_links_only_once_the_original_is_silent() {
 fn the_latest_restore_wins_whichever_backup_it_is_from() {
     let mesh = Mesh::new("restore-order");
     let (iad, mut phx) = mesh.pair(1);
-    let calls = Calls::start(&mesh, &iad, &phx);
+    let calls = CrossClusterPair::start(&mesh, &iad, &phx);
     let older = back_up(&mesh, &phx, "older.backup");
     restore(&mesh, &mut phx, &older);
     let newer = back_up(&mesh, &phx, "newer.backup");

@@ -26,11 +26,16 @@ pub(super) struct ActiveTaps(Vec<ActiveTap>);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TooManyTaps {
     /// It has [`MAX_TAPS`] taps.
-    #[error("{MAX_TAPS} different taps are active: stop one and wait {} s", TAP_LEASE.as_secs())]
+    #[error(
+        "{MAX_TAPS} different taps are active: stop one, and try again when it has expired after \
+         {} s",
+        TAP_LEASE.as_secs()
+    )]
     Total,
     /// The namespaces of the credential have used their share.
     #[error(
-        "your namespaces have used their share of the {MAX_TAPS} taps: stop one and wait {} s",
+        "your namespaces have used their share of the {MAX_TAPS} taps: stop one, and try again \
+         when it has expired after {} s",
         TAP_LEASE.as_secs()
     )]
     Share,
