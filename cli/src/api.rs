@@ -20,11 +20,13 @@ pub(crate) use watch::{WatchStream, watch_ended};
 
 use crate::context::{AdminContext, ClusterArgs};
 use crate::error::CliError;
+use crate::output;
 use anyhow::Result;
-use causeway_api::ApiProblem;
+use causeway_api::{ApiProblem, KEEP_ROLLBACK_HEADER};
 use causeway_model::ReasonCode;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use std::io::IsTerminal;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -37,6 +39,8 @@ use ureq::{Agent, Body};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Default timeout for a whole request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long an operator at a terminal can cancel a change that cannot be rolled back.
+const CANCEL_TIME: Duration = Duration::from_secs(5);
 /// Error reasons that mean the request never reached a gateway.
 const UNREACHABLE_REASONS: [ReasonCode; 4] = [
     ReasonCode::Refused,
@@ -143,8 +147,25 @@ impl AdminClient {
         }
     }
 
-    /// Tries each gateway in turn, and returns the first response, whatever its status.
+    /// Returns the response, whatever its status. Announces a change that ends the possibility of a
+    /// downgrade before it makes it.
     fn exchange(&self, request: &AdminRequest) -> Result<Response<Body>> {
+        let response =
+            self.exchange_with_any(&request.clone().header(KEEP_ROLLBACK_HEADER, "true"))?;
+        if response.status() != StatusCode::PRECONDITION_REQUIRED {
+            return Ok(response);
+        }
+        let problem: ApiProblem = self.read(response)?;
+        output::warn(&problem.message);
+        if std::io::stderr().is_terminal() {
+            output::note(&format!("continuing in {} s; Ctrl-C cancels", CANCEL_TIME.as_secs()));
+            std::thread::sleep(CANCEL_TIME);
+        }
+        self.exchange_with_any(request)
+    }
+
+    /// Tries each gateway in turn, and returns the first response.
+    fn exchange_with_any(&self, request: &AdminRequest) -> Result<Response<Body>> {
         let mut first: Option<CliError> = None;
         for _ in &self.addresses {
             let failure = match self.exchange_with(self.address(), request) {

@@ -70,6 +70,10 @@ enum Command {
     Get(commands::get::Args),
     /// Delete services, access policies, exports or links by name or from files
     Delete(commands::delete::Args),
+    /// List the changes of documents, with their authors and earlier versions
+    History(commands::history::Args),
+    /// Restore the versions that documents had before a change
+    Undo(commands::undo::Args),
     /// Describe the fields of a document kind
     Explain(commands::explain::Args),
     /// Add a sidecar to the pods in Kubernetes manifests and print the result
@@ -152,6 +156,8 @@ impl CausewayCli {
             Command::Diff(args) => return Ok(args.run()),
             Command::Get(args) => args.run()?,
             Command::Delete(args) => args.run()?,
+            Command::History(args) => args.run()?,
+            Command::Undo(args) => args.run()?,
             Command::Explain(args) => args.run()?,
             Command::Inject(args) => args.run()?,
             Command::ImportConfig(command) => return command.run(),

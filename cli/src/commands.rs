@@ -24,6 +24,7 @@ pub(crate) mod federation;
 pub(crate) mod gateway;
 pub(crate) mod gateways;
 pub(crate) mod get;
+pub(crate) mod history;
 pub(crate) mod import_config;
 #[cfg(target_os = "linux")]
 pub(crate) mod ingress;
@@ -46,6 +47,7 @@ pub(crate) mod tap;
 pub(crate) mod token;
 pub(crate) mod top;
 pub(crate) mod trace_path;
+pub(crate) mod undo;
 pub(crate) mod workloads;
 
 mod documents;
@@ -62,13 +64,8 @@ pub(crate) use {
     linux_only as gateway, linux_only as ingress, linux_only as restore, linux_only as sidecar,
 };
 
+use crate::error::usage_error;
 use causeway_runtime::ConfigDuration;
-use clap::error::ErrorKind;
-
-/// A usage error for flag combinations that clap cannot check.
-pub(crate) fn usage_error(message: impl std::fmt::Display) -> anyhow::Error {
-    clap::Command::new("causeway").error(ErrorKind::ArgumentConflict, message).into()
-}
 
 /// Converts the value of `flag` to whole seconds for the admin API. Rejects less than 1 s.
 fn whole_seconds(flag: &str, duration: ConfigDuration) -> anyhow::Result<u64> {

@@ -2,7 +2,7 @@
 //!
 //! This module defines the flags and lookup order. The gateway defines the context file format.
 
-use crate::error::CliError;
+use crate::error::{CliError, usage_error};
 use crate::kube::{self, KubeClusterArgs, PortForward};
 use anyhow::{Context, Result};
 use causeway_api::context::{ContextFile, context_dir, context_names, context_path};
@@ -20,9 +20,13 @@ const CONTEXT_ENV_VAR: &str = "CAUSEWAY_CONTEXT";
 #[derive(Clone, Debug, Default, clap::Args)]
 #[command(next_help_heading = "Cluster selection")]
 pub(crate) struct ClusterArgs {
-    /// The context to use [default: $CAUSEWAY_CONTEXT, else the only existing context]
-    #[arg(long, value_name = "NAME", conflicts_with_all = ["admin", "credential", "ca"])]
-    context: Option<String>,
+    /// The context to use; apply, diff and get take several [default: $CAUSEWAY_CONTEXT, else the
+    /// only existing context]
+    #[arg(
+        long, value_name = "NAME", value_delimiter = ',',
+        conflicts_with_all = ["admin", "credential", "ca"]
+    )]
+    context: Vec<String>,
     /// A gateway's admin API, for a cluster without a context: https://HOST:PORT
     #[arg(long, value_name = "URL", requires = "credential")]
     admin: Option<String>,
@@ -63,7 +67,11 @@ impl ClusterArgs {
         &self,
         variable: impl Fn(&str) -> Option<OsString>,
     ) -> Result<AdminContext> {
-        if let Some(context) = &self.kube.kube_context {
+        if self.is_several() {
+            let message = "this command takes one context: only apply, diff and get take several";
+            return Err(usage_error(message));
+        }
+        if let Some(context) = self.kube.kube_context.first() {
             return connect_through_kubernetes(context, &self.kube.kube_namespace);
         }
         if let Some(path) = &self.credential {
@@ -72,15 +80,35 @@ impl ClusterArgs {
         let dir = context_dir(&variable)?;
         let from_variable = variable(CONTEXT_ENV_VAR).filter(|name| !name.is_empty());
         let from_variable = from_variable.map(|name| name.to_string_lossy().into_owned());
-        match self.context.clone().or(from_variable) {
+        match self.context.first().cloned().or(from_variable) {
             Some(name) => load_named_context(&dir, &name),
             None => load_only_context(&dir),
         }
     }
 
+    pub(crate) fn is_several(&self) -> bool {
+        self.context.len() + self.kube.kube_context.len() > 1
+    }
+
+    /// The flags for each selected cluster, in order. Of several, each has its context's name.
+    pub(crate) fn each(&self) -> Vec<(Option<&str>, Self)> {
+        if !self.is_several() {
+            return vec![(None, self.clone())];
+        }
+        let names = self.context.iter().chain(&self.kube.kube_context).enumerate();
+        let each = names.map(|(index, name)| {
+            let mut one = self.clone();
+            for list in [&mut one.context, &mut one.kube.kube_context] {
+                *list = Vec::from_iter(list.get(index).cloned());
+            }
+            (Some(name.as_str()), one)
+        });
+        each.collect()
+    }
+
     /// The kubeconfig context and namespace, if `--kube-context` was given.
     pub(crate) fn kubernetes(&self) -> Option<(&str, &str)> {
-        Some((self.kube.kube_context.as_deref()?, &self.kube.kube_namespace))
+        Some((self.kube.kube_context.first()?, &self.kube.kube_namespace))
     }
 
     fn resolve_credential_file(&self, path: &Path) -> Result<AdminContext> {
@@ -237,7 +265,7 @@ mod tests {
     }
 
     fn context(name: &str) -> ClusterArgs {
-        ClusterArgs { context: Some(name.into()), ..ClusterArgs::default() }
+        ClusterArgs { context: vec![name.into()], ..ClusterArgs::default() }
     }
 
     fn failure(result: Result<AdminContext>) -> CliError {

@@ -26,7 +26,7 @@ mod tour;
 mod traffic;
 mod wait;
 
-use crate::commands::usage_error;
+use crate::error::usage_error;
 use crate::error::{CliError, linux_only};
 use crate::output::{self, OutputFormat};
 use crate::stop_request::CommandSignals;

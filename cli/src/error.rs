@@ -1,6 +1,7 @@
 //! The error type shown to operators: what failed, why, and what to try.
 
 use causeway_model::{MaybeKnown, ReasonCode};
+use clap::error::ErrorKind;
 
 /// A command failure. `Display` shows only the message, and the error report adds the rest.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -45,6 +46,19 @@ impl CliError {
     pub(crate) fn fix(mut self, fix: impl Into<String>) -> Self {
         self.fixes.push(fix.into());
         self
+    }
+}
+
+/// A usage error for flag combinations that clap cannot check.
+pub(crate) fn usage_error(message: impl std::fmt::Display) -> anyhow::Error {
+    clap::Command::new("causeway").error(ErrorKind::ArgumentConflict, message).into()
+}
+
+/// Adds `cause` to any error.
+pub(crate) fn add_cause(error: anyhow::Error, cause: impl Into<String>) -> anyhow::Error {
+    match error.downcast::<CliError>() {
+        Ok(failure) => failure.cause(cause).into(),
+        Err(other) => other.context(cause.into()),
     }
 }
 

@@ -33,7 +33,7 @@ pub(crate) struct KubeClusterArgs {
     #[arg(
         long, value_name = "CONTEXT", conflicts_with_all = ["context", "admin", "credential", "ca"]
     )]
-    pub(crate) kube_context: Option<String>,
+    pub(crate) kube_context: Vec<String>,
     /// The Kubernetes namespace where Causeway is installed
     #[arg(long, value_name = "NS", default_value = "causeway-system", requires = "kube_context")]
     pub(crate) kube_namespace: String,

@@ -136,6 +136,7 @@ impl Gateway {
         let registry = Registry::open(store, Arc::new(peers.clone()))
             .await
             .map_err(GatewayError::OpenRegistry)?;
+        let is_new_cluster = init.is_some();
         if let Some(init) = init {
             init_cluster(&node, &registry, init).await?;
         }
@@ -145,6 +146,9 @@ impl Gateway {
         let otlp = OtlpExporter::start(&config.otlp, otlp_resource(&node), &metrics)?;
         let (drain, drained) = Drain::new();
         let state = GatewayState::new(node, registry, forwarder, endpoint, tasks, drained);
+        if is_new_cluster {
+            state.history.mark_new_cluster();
+        }
         let gateway = Self { state, drain, readiness, otlp };
         gateway.serve(&config, &metrics, &peers, booting).await
     }

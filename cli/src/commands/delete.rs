@@ -1,6 +1,6 @@
 //! `causeway delete`: deletes resources.
 
-use super::documents::{FileArgs, SourceDocument, resource_label};
+use super::documents::{self, FileArgs, SourceDocument, resource_label};
 use super::get::{ResourceArg, UrlSegment, resource_name};
 use super::usage_error;
 use crate::api::AdminClient;
@@ -8,6 +8,7 @@ use crate::context::ClusterArgs;
 use crate::error::CliError;
 use crate::output;
 use anyhow::Result;
+use causeway_api::{ApplyRequest, ResourceRef};
 use causeway_documents::stored_kinds;
 use causeway_model::ReasonCode;
 use std::cmp::Reverse;
@@ -30,6 +31,9 @@ pub(crate) struct Args {
     /// Do not fail if a resource does not exist
     #[arg(long)]
     ignore_not_found: bool,
+    /// Show which observed calls would then fail, without deleting anything
+    #[arg(long)]
+    dry_run: bool,
     #[command(flatten)]
     files: FileArgs,
     #[command(flatten)]
@@ -49,6 +53,9 @@ impl Args {
             None => subjects(&self.files.read()?)?,
         };
         let api = AdminClient::for_target(&self.target)?;
+        if self.dry_run {
+            return preview(&api, subjects);
+        }
         let mut failed = Vec::new();
         for (kind, name) in &subjects {
             match api.delete(&format!("/v1/resources/{kind}/{name}")) {
@@ -66,6 +73,16 @@ impl Args {
         }
         outcome(failed, subjects.len())
     }
+}
+
+fn preview(api: &AdminClient, subjects: Vec<(String, String)>) -> Result<()> {
+    let delete = subjects.into_iter().map(|(kind, name)| ResourceRef { kind, name }).collect();
+    let request = ApplyRequest { delete, dry_run: true, ..ApplyRequest::default() };
+    let planned = documents::send(api, &[], &request, |_| Ok(()))?.documents;
+    if planned.is_empty() {
+        return output::print("nothing to delete");
+    }
+    planned.iter().try_for_each(|document| output::print(&documents::line(document)))
 }
 
 /// Builds the result from the failed deletions out of `all` attempts.

@@ -1,12 +1,14 @@
 //! `causeway diff`: shows what applying files would change.
 
-use super::documents::{self, FileArgs, SourceDocument, resource_label};
+use super::documents::{self, FileArgs, PruneArgs, SourceDocument, resource_label};
 use super::usage_error;
 use crate::api::AdminClient;
 use crate::context::ClusterArgs;
 use crate::output::{self, OutputClosed, report_error};
 use anyhow::{Context, Result};
-use causeway_api::{API_VERSION, AppliedDocument, ApplyAction, ResourceDocument, ResourceMetadata};
+use causeway_api::{
+    API_VERSION, AppliedDocument, ApplyAction, ApplyRequest, ResourceDocument, ResourceMetadata,
+};
 use serde_json::{Map, Value};
 use similar::TextDiff;
 use std::process::ExitCode;
@@ -17,7 +19,8 @@ const EXIT_DIFFERS: u8 = 1;
 const EXIT_FAILED: u8 = 2;
 
 const AFTER_HELP: &str = "Lines with - show the cluster's state, lines with + the files. Fields \
-    omitted from the files are shown with their defaults. Nothing is changed.\n\nExit codes:\n  0 \
+    omitted from the files are shown with their defaults. Warnings name the observed calls that \
+    would then fail. Nothing is changed.\n\nExit codes:\n  0 \
     no differences\n  1 differences found\n  2 the command failed or a document is invalid; see \
     standard error\n\nExamples:\n  causeway diff -f mesh.yaml\n  causeway diff -f clusters/iad/ || \
     causeway apply -f clusters/iad/";
@@ -27,6 +30,8 @@ const AFTER_HELP: &str = "Lines with - show the cluster's state, lines with + th
 pub(crate) struct Args {
     #[command(flatten)]
     files: FileArgs,
+    #[command(flatten)]
+    prune: PruneArgs,
     #[command(flatten)]
     target: ClusterArgs,
 }
@@ -53,48 +58,57 @@ impl Args {
             ));
         }
         let found = self.files.read_to_send()?;
-        let planned = documents::apply(
-            &AdminClient::for_target(&self.target)?,
-            &found,
-            documents::ApplyMode::DryRun,
-            |_| Ok(()),
-        )?;
+        let mut request = ApplyRequest { dry_run: true, ..documents::request_for(&found) };
+        request.prune = self.prune.namespaces(&request);
         let mut differs = false;
-        for (document, found) in planned.iter().zip(&found) {
-            if document.action != ApplyAction::Unchanged {
-                differs = true;
-                output::print(&unified_diff(document, found)?)?;
+        for (context, target) in self.target.each() {
+            context.map_or(Ok(()), |context| output::print(&format!("# {context}")))?;
+            let api = AdminClient::for_target(&target)?;
+            let planned = documents::send(&api, &found, &request, |_| Ok(()))?;
+            for (index, document) in planned.documents.iter().enumerate() {
+                if document.action != ApplyAction::Unchanged {
+                    differs = true;
+                    output::print(&unified_diff(document, found.get(index))?)?;
+                }
             }
         }
         Ok(differs)
     }
 }
 
-/// The unified diff of one document.
-fn unified_diff(document: &AppliedDocument, found: &SourceDocument) -> Result<String> {
-    let before = to_yaml(document, document.before.as_ref())?;
-    let after = to_yaml(document, document.after.as_ref())?;
-    let name = resource_label(&document.kind, &document.name);
-    let old = if document.before.is_some() {
-        format!("{name} (cluster)")
-    } else {
-        "/dev/null".to_owned()
+/// The unified diff of one document, which was `found` in a file unless it is deleted.
+fn unified_diff(document: &AppliedDocument, found: Option<&SourceDocument>) -> Result<String> {
+    let source = found.map(|found| found.location("")).unwrap_or_default();
+    let versions = [("cluster", &document.before), (&source, &document.after)];
+    diff_versions(&document.kind, &document.name, versions)
+}
+
+/// The unified diff between two versions of a spec, each with a description of its origin.
+pub(super) fn diff_versions(
+    kind: &str,
+    name: &str,
+    [before, after]: [(&str, &Option<Value>); 2],
+) -> Result<String> {
+    let header = |(origin, spec): (&str, &Option<Value>)| match spec {
+        Some(_) => format!("{} ({origin})", resource_label(kind, name)),
+        None => "/dev/null".to_owned(),
     };
-    let new = format!("{name} ({})", found.location(""));
-    Ok(TextDiff::from_lines(&before, &after)
+    let old = to_yaml(kind, name, before.1.as_ref())?;
+    let new = to_yaml(kind, name, after.1.as_ref())?;
+    Ok(TextDiff::from_lines(&old, &new)
         .unified_diff()
         .context_radius(100)
-        .header(&old, &new)
+        .header(&header(before), &header(after))
         .to_string())
 }
 
 /// Renders the document with `spec` as YAML. Empty if `spec` is `None`.
-fn to_yaml(document: &AppliedDocument, spec: Option<&Value>) -> Result<String> {
+fn to_yaml(kind: &str, name: &str, spec: Option<&Value>) -> Result<String> {
     let Some(spec) = spec else { return Ok(String::new()) };
     let document = ResourceDocument {
         api_version: API_VERSION.to_owned(),
-        kind: document.kind.clone(),
-        metadata: ResourceMetadata { name: document.name.clone() },
+        kind: kind.to_owned(),
+        metadata: ResourceMetadata { name: name.to_owned() },
         spec: spec.as_object().cloned().unwrap_or_default(),
         status: Map::new(),
     };
@@ -141,7 +155,7 @@ mod tests {
     fn changes_are_printed_as_a_unified_diff() {
         let head = "--- export/orders.shop (cluster)\n+++ export/orders.shop (mesh.yaml:2)\n";
         let reported =
-            unified_diff(&planned(Some(json!({ "to": ["lhr", "phx"] }))), &found()).unwrap();
+            unified_diff(&planned(Some(json!({ "to": ["lhr", "phx"] }))), Some(&found())).unwrap();
         assert!(reported.starts_with(head), "{reported}");
         let lines: Vec<&str> = reported
             .lines()
@@ -156,7 +170,7 @@ mod tests {
 
     #[test]
     fn a_new_document_is_compared_with_an_empty_one() {
-        let reported = unified_diff(&planned(None), &found()).unwrap();
+        let reported = unified_diff(&planned(None), Some(&found())).unwrap();
         assert!(
             reported.starts_with("--- /dev/null\n+++ export/orders.shop (mesh.yaml:2)\n"),
             "{reported}"

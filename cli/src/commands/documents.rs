@@ -1,15 +1,18 @@
 //! Finds resource documents in files, parses them with line numbers, and sends them to the gateway.
 
 mod files;
+mod kubernetes_form;
 mod limit;
 mod manifests;
+mod prune;
 mod send;
 mod whitespace;
 mod yaml_tree;
 
 pub(super) use files::FileArgs;
 pub(super) use manifests::write_manifests;
-pub(super) use send::{ApplyMode, apply, check};
+pub(super) use prune::PruneArgs;
+pub(super) use send::{check, line, report, request_for, send, submit};
 
 use causeway_api::ResourceDocument;
 use serde_json::Value;

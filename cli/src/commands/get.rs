@@ -4,13 +4,14 @@ use super::documents::{resource_label, yaml};
 use super::usage_error;
 use crate::api::{AdminClient, AdminRequest};
 use crate::context::ClusterArgs;
-use crate::error::CliError;
-use crate::output::{self, TextTable};
+use crate::error::{CliError, add_cause};
+use crate::output::{self, OutputArgs, OutputFormat, TextTable};
 use anyhow::{Context, Result};
 use causeway_api::{ResourceDocument, ResourcePage};
 use causeway_documents::stored_kinds;
 use causeway_model::ReasonCode;
 use clap::ValueEnum;
+use serde::Serialize;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::str::FromStr;
@@ -114,14 +115,48 @@ impl Args {
         if all && name.is_some() {
             return Err(usage_error("a name requires a specific kind: use KIND NAME"));
         }
-        let api = AdminClient::for_target(&self.target)?;
-        let documents = match name {
-            Some(name) => vec![api.get(&format!("/v1/resources/{}/{name}", self.kind.kind))?],
-            None if all => fetch_all_kinds(&api)?,
-            None => fetch_all(&api, &self.kind.kind.0)?,
-        };
-        output::print(&render(&documents, self.format)?)
+        let mut clusters = Vec::new();
+        for (context, target) in self.target.each() {
+            let fetch = || {
+                let api = AdminClient::for_target(&target)?;
+                match &name {
+                    Some(name) => {
+                        Ok(vec![api.get(&format!("/v1/resources/{}/{name}", self.kind.kind))?])
+                    }
+                    None if all => fetch_all_kinds(&api),
+                    None => fetch_all(&api, &self.kind.kind.0),
+                }
+            };
+            let Some(context) = context else {
+                return output::print(&render(&fetch()?, self.format)?);
+            };
+            let cause = format!("this concerns {context}");
+            let documents = fetch().map_err(|error| add_cause(error, cause))?;
+            clusters.push(ClusterDocuments { context, documents });
+        }
+        print_several(&clusters, self.format)
     }
+}
+
+/// The documents of one of several clusters.
+#[derive(Serialize)]
+struct ClusterDocuments<'a> {
+    context: &'a str,
+    documents: Vec<ResourceDocument>,
+}
+
+/// JSON and YAML get a form that cannot be applied to one cluster by mistake.
+fn print_several(clusters: &[ClusterDocuments<'_>], format: GetFormat) -> Result<()> {
+    let format = match format {
+        GetFormat::Json => OutputFormat::Json,
+        GetFormat::Yaml => OutputFormat::Yaml,
+        GetFormat::Table | GetFormat::Name => {
+            return clusters.iter().try_for_each(|ClusterDocuments { context, documents }| {
+                output::print(&format!("# {context}\n{}", render(documents, format)?))
+            });
+        }
+    };
+    OutputArgs { format }.show(&clusters, |_| String::new())
 }
 
 pub(super) fn fetch_all_kinds(api: &AdminClient) -> Result<Vec<ResourceDocument>> {

@@ -70,6 +70,10 @@ pub(crate) static ARGUMENTS: &[(&str, &str, Argument)] = &[
     ("get", "name", existing("get service orders.shpo", "orders.shop")),
     ("delete", "kind", existing("delete exprot orders.shop", "Export")),
     ("delete", "name", existing("delete export orders.shpo", "orders.shop")),
+    ("apply", "prune", New),
+    ("diff", "prune", New),
+    ("history", "selector", existing("history servcie", "Service")),
+    ("undo", "change", existing("undo exprot/orders.shop", "Export")),
     ("explain", "kind", existing("explain servcie", "Service")),
     (
         "policy test",

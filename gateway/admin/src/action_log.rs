@@ -60,14 +60,14 @@ impl ActionLog {
         action: &str,
         subject: &str,
     ) -> impl Future<Output = ()> + use<> {
-        let mut text = [&by.0, action, subject].join(SEPARATOR).replace(char::is_control, " ");
+        let mut text = [&by.name, action, subject].join(SEPARATOR).replace(char::is_control, " ");
         if text.len() > MAX_ACTOR_LEN {
             text.replace_range(text.floor_char_boundary(MAX_ACTOR_LEN - 3).., "...");
         }
         let (_stored, stored) = oneshot::channel();
         if self.queue.try_send(PendingAction { at: unix_now(), text, _stored }).is_err() {
             tracing::warn!(
-                by = by.0,
+                by = by.name,
                 "{action} is missing from the audit log: too many entries wait for the registry"
             );
         }

@@ -235,8 +235,8 @@ fn unauthorized() -> Response {
 /// Minimum role for a method and path. The token and document handlers may require more, depending
 /// on the content.
 pub(crate) fn required_role(method: &Method, path: &str) -> OperatorRole {
-    /// POST paths open to viewers. `/v1/apply` is included for dry runs.
-    const READ_ONLY_POSTS: [&str; 2] = ["/v1/access/test", "/v1/apply"];
+    /// POST paths open to viewers. The last two are included for dry runs.
+    const READ_ONLY_POSTS: [&str; 3] = ["/v1/access/test", "/v1/apply", "/v1/undo"];
     /// Paths that operators may change. All others affect the cluster's trust or keys.
     const OPERATOR_PATHS: [&str; 9] = [
         "/v1/evacuations",

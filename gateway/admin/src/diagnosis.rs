@@ -15,6 +15,7 @@ mod recent_changes;
 mod selection;
 mod service_traffic;
 mod sidecars;
+mod stopped_calls;
 mod suspects;
 mod symptoms;
 #[cfg(test)]
@@ -130,7 +131,7 @@ async fn diagnose_cluster(
     let mut causes = traffic::compute(state, move |_| ranking::rank(causes, &reported.edges)).await;
     cache.first_noticed.apply(&mut causes, at);
     let causes = traffic::compute(state, move |state| {
-        recent_changes::add(&state.replica.catalog(), &mut causes, at);
+        recent_changes::add(&state.replica.catalog(), &state.history, &mut causes, at);
         causes
     })
     .await;
@@ -221,6 +222,7 @@ fn judge_reports(state: &GatewayState, totals: &ServiceTotals) -> ReportedCauses
         sidecars += 1;
     }
     causes.extend(lost_sidecars::causes(state));
+    causes.extend(stopped_calls::causes(state, now));
     causes.extend(health_checks::evacuations::causes(state));
     causes.extend(sidecars::without_egress_support(state));
     let TrafficFindings { causes: found, edges, services, gaps } = suspects::examine(state, totals);

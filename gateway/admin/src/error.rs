@@ -68,6 +68,8 @@ impl ApiError {
 fn status_for_reason(reason: ReasonCode) -> StatusCode {
     match reason {
         ReasonCode::NotRevoked
+        | ReasonCode::ChangeUnknown
+        | ReasonCode::WatchUnknown
         | ReasonCode::NotExported
         | ReasonCode::MemberUnknown
         | ReasonCode::GatewayUnknown

@@ -2,11 +2,13 @@
 
 use crate::authorize::{AdminPrincipal, SHARED_NAME};
 use crate::error::ApiError;
+use crate::rollback_guard::RollbackGuard;
 use axum::Json;
 use axum::body::Bytes;
 use axum::extract::{ConnectInfo, FromRequest, FromRequestParts, Path, Query, Request};
 use axum::http::request::Parts;
 use causeway_api::text::simplify_type_names;
+use causeway_api::{KUBERNETES_AUTHOR_SUFFIX, KUBERNETES_HEADER};
 use causeway_documents::JsonSize;
 use causeway_model::{SpiffeId, TrustDomain};
 use serde::Deserialize;
@@ -96,7 +98,17 @@ impl<S: Send + Sync> FromRequestParts<S> for PathParam {
 
 /// The client's name and address, for the audit log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct AuditActor(pub(super) String);
+pub(crate) struct AuditActor {
+    pub(super) name: String,
+    /// Which changes the client wants to be told about first.
+    pub(super) rollback: RollbackGuard,
+}
+
+impl AuditActor {
+    pub(crate) fn named(name: &str) -> Self {
+        Self { name: name.to_owned(), rollback: RollbackGuard::default() }
+    }
+}
 
 impl<S: Send + Sync> FromRequestParts<S> for AuditActor {
     type Rejection = Infallible;
@@ -105,10 +117,14 @@ impl<S: Send + Sync> FromRequestParts<S> for AuditActor {
         let name =
             parts.extensions.get::<AdminPrincipal>().map_or(SHARED_NAME, |operator| &operator.name);
         let from = parts.extensions.get::<ConnectInfo<SocketAddr>>();
-        Ok(Self(from.map_or_else(
+        let mut name = from.map_or_else(
             || name.to_owned(),
             |from| format!("{name} at {}", from.0.ip().to_canonical()),
-        )))
+        );
+        if parts.headers.contains_key(KUBERNETES_HEADER) {
+            name.push_str(KUBERNETES_AUTHOR_SUFFIX);
+        }
+        Ok(Self { name, rollback: parts.extensions.get().copied().unwrap_or_default() })
     }
 }
 

@@ -39,6 +39,7 @@ use tokio::sync::Mutex;
 pub(crate) fn routes(state: &GatewayState, peers: ClusterPeers) -> Router<GatewayState> {
     route_operations()
         .layer(Extension(peers))
+        .layer(Extension(documents::watch::ChangeWatches::default()))
         .layer(Extension(ActionLog::start(state)))
         .layer(Extension(Arc::new(Mutex::new(DiagnosisCache::default()))))
 }
@@ -124,6 +125,9 @@ operations! {
     post "/v1/access/test" => access::test_access, "Evaluate access policies for a call";
     get "/v1/access/report" => access::report, "Show what dry-run policies would have refused";
     post "/v1/apply" => documents::apply, "Apply documents, or plan their changes";
+    get "/v1/watches/{id}" => documents::watch::show, "Show the state of a watched change";
+    get "/v1/history" => documents::history::list, "List changes of documents, newest first";
+    post "/v1/undo" => documents::history::undo, "Undo a change of documents";
     put "/v1/assignments" => assignments::store, "Replace the platform's assignments";
     patch "/v1/assignments" => assignments::store, "Update the platform's assignments";
     put "/v1/ingresses" => ingresses::store, "Replace the platform's ingresses";

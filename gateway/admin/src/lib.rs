@@ -7,6 +7,9 @@
 
 mod action_log;
 mod authorize;
+mod call_preview;
+mod change_scope;
+mod change_verdict;
 mod dashboard;
 mod diagnosis;
 mod error;
@@ -24,6 +27,7 @@ mod path_choice;
 mod propose;
 mod request_limits;
 mod request_span;
+mod rollback_guard;
 mod scope;
 mod scope_checks;
 #[cfg(test)]
@@ -57,6 +61,7 @@ pub fn router(state: GatewayState, peers: ClusterPeers, credential: String) -> R
     let routes = handlers::routes(&state, peers)
         .layer(Extension(InitialCredential(credential.as_str().into())))
         .layer(middleware::from_fn_with_state(state.clone(), suggest_closest_name))
+        .layer(middleware::from_fn_with_state(state.clone(), rollback_guard::add_guard))
         .with_state(state.clone());
     with_common_layers(routes, authorize::authenticator(state, credential))
         .merge(dashboard::routes())

@@ -16,7 +16,9 @@ pub(crate) async fn propose_change(
     by: &AuditActor,
     body: impl Into<CommandBody>,
 ) -> Result<CommittedChange, ApiError> {
-    propose_command(replica, causeway_gateway_state::command(&by.0, body)).await
+    let body = body.into();
+    by.rollback.check(&body)?;
+    propose_command(replica, causeway_gateway_state::command(&by.name, body)).await
 }
 
 /// Like [`propose_change`], for a command that is already built.

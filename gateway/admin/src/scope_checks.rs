@@ -12,7 +12,7 @@ use axum::http::{Method, StatusCode};
 use causeway_api::text::join_limited;
 use causeway_model::ReasonCode;
 
-const LIMITED_ROUTES: [&str; 25] = [
+const LIMITED_ROUTES: [&str; 28] = [
     "GET /v1/status",
     "GET /v1/services",
     "GET /v1/services/{service}",
@@ -35,6 +35,9 @@ const LIMITED_ROUTES: [&str; 25] = [
     "POST /v1/access/test",
     "GET /v1/access/report",
     "POST /v1/apply",
+    "GET /v1/watches/{id}",
+    "GET /v1/history",
+    "POST /v1/undo",
     "GET /v1/resources/{kind}",
     "GET /v1/resources/{kind}/{name}",
     "DELETE /v1/resources/{kind}/{name}",

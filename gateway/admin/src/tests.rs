@@ -33,7 +33,7 @@ async fn start() -> SocketAddr {
         )
         .route(
             "/v1/links/{cluster}",
-            get(async |PathParam(cluster): PathParam, by: AuditActor| Json((cluster, by.0))),
+            get(async |PathParam(cluster): PathParam, by: AuditActor| Json((cluster, by.name))),
         );
     serve(routes).await
 }

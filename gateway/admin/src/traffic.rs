@@ -18,7 +18,7 @@ use causeway_api::stats::{EdgeStats, EndpointTraffic, RequestGroupStats, Traffic
 use causeway_forwarder::Forwarder;
 use causeway_gateway_state::telemetry::{EdgeSums, ReportedStatus, TelemetryState};
 use causeway_gateway_state::{ClusterPeers, GatewayState, SiblingGateways};
-use causeway_model::{NodeId, ServiceName, WorkloadId};
+use causeway_model::{ClusterId, NodeId, ServiceName, WorkloadId};
 use causeway_stats::{EdgeKey, MAX_WINDOW};
 use causeway_wire::peer::PeerMessage;
 use causeway_wire::telemetry::details::GroupedBy;
@@ -105,6 +105,11 @@ pub(crate) fn add_caller_services<'a>(
         let Ok(caller) = edge.caller.parse() else { continue };
         edge.caller_services = offers.served_by(&caller).iter().map(ToString::to_string).collect();
     }
+}
+
+/// The cluster at the other end of an edge, unless both are in the cluster `own`.
+pub(crate) fn other_cluster(key: &EdgeKey, own: ClusterId) -> Option<ClusterId> {
+    key.cluster.into_iter().chain([key.caller_cluster]).find(|cluster| *cluster != own)
 }
 
 /// The name of a side in the admin API.

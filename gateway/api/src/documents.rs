@@ -49,13 +49,52 @@ pub struct ApplyRequest {
     /// Report what would change without changing anything.
     #[serde(default)]
     pub dry_run: bool,
+    /// Documents to delete afterwards. Those that do not exist are skipped.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub delete: Vec<ResourceRef>,
+    /// Namespaces whose access policies, egress policies, routes and exports are deleted unless
+    /// they are among the documents; `*` means all.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub prune: Vec<String>,
+    /// Watch the affected calls for this many seconds, up to 3,600, and undo the change if they get
+    /// worse.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub watch_seconds: Option<u32>,
+}
+
+/// The kind and name of a document.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ResourceRef {
+    /// Its kind.
+    pub kind: String,
+    /// Its name.
+    pub name: String,
+}
+
+/// What a dry run has compared the documents with.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct CallPreviewInfo {
+    /// The calls of this many seconds are known.
+    pub seconds: u32,
+    /// The number of pairs of a caller and a service that the changes concern.
+    pub callers: usize,
+    /// What it cannot know.
+    pub gaps: Vec<String>,
 }
 
 /// Results of an apply, in document order.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ApplyResponse {
-    /// One result per document.
+    /// One result per document, and then one per deletion.
     pub documents: Vec<AppliedDocument>,
+    /// Set for a dry run whose changes can affect calls. The affected callers are in each
+    /// document's warnings.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub preview: Option<CallPreviewInfo>,
+    /// The ID with which this gateway reports on a watched change. Unset if nothing changed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub watch: Option<String>,
 }
 
 /// Result for one document.
@@ -74,7 +113,7 @@ pub struct AppliedDocument {
     /// Fields that were already applied, if the document failed partway.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub done: Vec<String>,
-    /// Warnings about names in the document.
+    /// Warnings about names in the document and, in a dry run, about the calls that it affects.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<ApiWarning>,
     /// The current `spec`, if the resource exists. Dry runs only.
@@ -95,6 +134,8 @@ pub enum ApplyAction {
     Configured,
     /// The resource already matches the document.
     Unchanged,
+    /// The resource is deleted, because the request asks for that.
+    Deleted,
 }
 
 /// How far applying a document got.

@@ -24,6 +24,8 @@ pub struct ApiWarning {
     /// or `protocol-differs` (the port is declared with another protocol). Evacuations have
     /// `older-release`, `cluster-unwatched` and `statistics-incomplete`.
     /// Federations have `labels-differ`, `link-remains` and `members-unreachable`.
+    /// Dry runs have `ends-rollback`, and with the caller in `name`, `calls-denied`,
+    /// `calls-without-destination` and `effect-unknown`.
     pub reason: String,
     /// Location in the document or request, such as `spec.service`.
     pub path: String,

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 /// Returns the fields in which `to` differs from `from`. Objects are compared field by field, other
 /// values as a whole.
-pub(crate) fn diff_fields(path: &str, from: Option<&Value>, to: &Value) -> Vec<FieldChange> {
+pub fn diff_fields(path: &str, from: Option<&Value>, to: &Value) -> Vec<FieldChange> {
     let mut found = Vec::new();
     compare(path, from, Some(to), &mut found);
     found

@@ -154,6 +154,8 @@ pub trait StoredKind: Sync {
     ) -> Result<Vec<String>, ResourceError>;
     /// The resource `name`.
     fn read(&self, catalog: &Catalog, name: &str) -> Result<ResourceDocument, ResourceError>;
+    /// Only the `spec` of the resource `name`, if it exists.
+    fn spec(&self, catalog: &Catalog, name: &str) -> Option<Value>;
     /// How to delete the resource `name`.
     fn deletion(&self, name: &str) -> Result<ResourceDeletion, ResourceError>;
 }
@@ -217,6 +219,10 @@ impl<K: ResourceKind> StoredKind for KindAdapter<K> {
             spec: spec.map_err(|error| ResourceError::Internal(error.to_string()))?,
             status: K::status(catalog, &name),
         })
+    }
+
+    fn spec(&self, catalog: &Catalog, name: &str) -> Option<Value> {
+        K::to_json(&K::read(catalog, &name.parse().ok()?)?).ok()
     }
 
     fn deletion(&self, name: &str) -> Result<ResourceDeletion, ResourceError> {

@@ -12,7 +12,9 @@ mod format_hints;
 mod json_size;
 mod kind;
 mod kinds;
+pub mod kubernetes;
 mod plan;
+mod plan_order;
 mod planner;
 mod schema;
 mod simulation;
@@ -20,6 +22,7 @@ mod string_values;
 mod unset_fields;
 mod validation;
 
+pub use diff::diff_fields;
 pub use encoded::EncodedDocument;
 pub use federation_entry::FederationEntry;
 pub use json_size::JsonSize;
@@ -28,6 +31,8 @@ pub use kinds::{
     ALL_CLUSTERS, kinds, stored_kind, stored_kinds, target_clusters, unknown_kind_message,
 };
 pub use plan::{DocumentPlan, PlanContext, PlanStep, ResourceDeletion, StepAction};
-pub use planner::{DocumentBatch, apply_order, check_documents};
+pub use plan_order::apply_order;
+pub use planner::{DocumentBatch, check_documents};
+pub use simulation::simulate;
 pub use unset_fields::{UNSET_FIELD_RULE, first_unset_field, is_unset};
 pub use validation::ValidationReport;

@@ -24,13 +24,6 @@ const MAX_SIMULATED_BYTES: usize = 8 << 20;
 /// No valid name is longer.
 const MAX_NAME_LEN: usize = 253;
 
-/// Returns plan indexes in execution order: by kind, then in request order.
-pub fn apply_order(plans: &[DocumentPlan]) -> Vec<usize> {
-    let mut order: Vec<usize> = (0..plans.len()).collect();
-    order.sort_by_key(|&index| rank(&plans[index]));
-    order
-}
-
 /// Documents that are applied together.
 pub struct DocumentBatch {
     documents: Vec<BatchEntry>,
@@ -84,11 +77,16 @@ impl DocumentBatch {
     /// # Errors
     /// All validation errors of all documents.
     pub fn plan(&self, context: &PlanContext) -> Result<Vec<DocumentPlan>, ValidationReport> {
-        let sizes = self.documents.iter().map(|entry| entry.document.decoded_bytes);
-        if sizes.sum::<usize>() > MAX_SIMULATED_BYTES {
+        if self.is_large() {
             self.validate(context)?;
         }
         self.run(context, PlanningPass::Execution)
+    }
+
+    /// Whether its decoded documents take too much memory to be held all at once.
+    pub fn is_large(&self) -> bool {
+        let sizes = self.documents.iter().map(|entry| entry.document.decoded_bytes);
+        sizes.sum::<usize>() > MAX_SIMULATED_BYTES
     }
 
     /// Compares each document of a valid batch with `catalog`, as a dry run reports it.
@@ -205,9 +203,4 @@ fn read_envelope(
         return None;
     };
     Some((kind, envelope))
-}
-
-/// Position of the plan's kind in the apply order.
-fn rank(plan: &DocumentPlan) -> usize {
-    find_kind(plan.kind).map_or(usize::MAX, |(rank, _)| rank)
 }

@@ -1,10 +1,27 @@
 //! Runs steps on a copy of the catalog, so that the registry's own rules apply before any change.
 
 use crate::plan::{DocumentPlan, PlanContext, StepAction};
+use crate::plan_order::apply_order;
 use crate::validation::FieldErrors;
 use causeway_catalog::{Catalog, ChangeIf, Command, CommandRefusal};
 use causeway_model::Revision;
 use serde_json::Value;
+
+/// The catalog after `plans`, without the steps that need another cluster.
+pub fn simulate(context: &PlanContext, plans: &[DocumentPlan]) -> Catalog {
+    let mut catalog = Catalog::clone(&context.catalog);
+    for step in apply_order(plans).into_iter().flat_map(|index| &plans[index].steps) {
+        let body = match &step.action {
+            StepAction::Change(change) => ChangeIf::clone(change).into(),
+            StepAction::Propose(command) => (**command).clone(),
+            StepAction::Accept { .. } | StepAction::Enter(_) => continue,
+        };
+        let command = Command { at: context.now, by: context.by.clone(), body };
+        // a refused step changes nothing, as in the registry
+        let _ = catalog.apply(Revision(catalog.revision().0 + 1), &command);
+    }
+    catalog
+}
 
 /// A catalog with the steps so far, which must arrive in apply order.
 pub(crate) struct CatalogSimulation<'a> {

@@ -282,6 +282,7 @@ async fn reply(
         PeerMessage::AskDryRuns(_) if role == GatewayRole::Gateway => {
             state.telemetry.dry_runs().counts(Instant::now()).into()
         }
+        PeerMessage::AskHistory(_) if role == GatewayRole::Gateway => state.history.copy().into(),
         PeerMessage::Reports(reports) if role == GatewayRole::Gateway => {
             state.telemetry.handle_relayed_reports(reports);
             FactsUpdated {}.into()

@@ -25,6 +25,7 @@ mod descriptions;
 pub mod evacuation;
 mod exposed;
 mod forwarding_tables;
+mod history;
 mod ingresses;
 mod links;
 mod lost_workloads;
@@ -57,6 +58,7 @@ pub use connection_limits::{
     ConnectionLimitError, ControlConnections, MAX_ANONYMOUS, MAX_SESSIONS,
 };
 pub use descriptions::DescriptionMap;
+pub use history::DocumentHistory;
 pub use links::{LinkTable, LinkedCluster, RefusedOffers};
 pub use metrics::{GatewayCollector, SessionMeter, SessionMetrics};
 pub use missed_policies::MissedPolicies;
@@ -123,6 +125,8 @@ pub struct GatewayState {
     pub services: Arc<ServiceViews>,
     /// How the services fare under each evacuation.
     pub assessments: Arc<EvacuationAssessments>,
+    /// Earlier versions of documents.
+    pub history: Arc<DocumentHistory>,
     /// Policy changes that this replica lacks.
     pub missed_policies: Arc<MissedPolicies>,
     /// Virtual addresses.
@@ -186,6 +190,7 @@ impl GatewayState {
             connections: Arc::new(ControlConnections::new(metrics.clone())),
             transit: Arc::new(TransitRouter::new(replica.node.cluster().id)),
             missed_policies: Arc::new(MissedPolicies::new(replica.clone(), changes.clone())),
+            history: Arc::new(DocumentHistory::new(replica.clone())),
             vips: Arc::new(VipAllocator::new(replica.clone(), links.clone())),
             attestors: Arc::new(AttestorCache::new(publishers)),
             platform: services.platform.clone(),

@@ -372,22 +372,26 @@ impl TrafficStore {
     /// The edges with traffic in `span`, in order, each with the side that measured it.
     pub fn edges(&self, span: &Span) -> Vec<SummedEdge> {
         let mut sums = Vec::new();
-        self.sum_edges(span, None, usize::MAX, &mut sums);
+        self.sum_edges(span, None, usize::MAX, |_| true, &mut sums);
         sums
     }
 
-    /// Like [`Self::edges`], for the `limit` edges that follow `after`. Returns the last of those.
+    /// Like [`Self::edges`], for those of the `limit` edges after `after` that `select` accepts.
+    /// Returns the last that it has looked at.
     pub fn sum_edges(
         &self,
         span: &Span,
         after: Option<&EdgeKey>,
         limit: usize,
+        mut select: impl FnMut(&EdgeKey) -> bool,
         sums: &mut Vec<SummedEdge>,
     ) -> Option<EdgeKey> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let mut last = None;
         for (key, edge) in self.edges.range::<EdgeKey, _>((from, Bound::Unbounded)).take(limit) {
-            sums.extend(edge.sum(span).map(|sum| (key.clone(), edge.side, sum)));
+            if select(key) {
+                sums.extend(edge.sum(span).map(|sum| (key.clone(), edge.side, sum)));
+            }
             last = Some(key);
         }
         last.cloned()

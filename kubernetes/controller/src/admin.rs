@@ -3,8 +3,8 @@
 
 use crate::error_chain::with_causes;
 use bytes::Bytes;
-use causeway_api::ApiProblem;
 use causeway_api::context::ContextFile;
+use causeway_api::{ApiProblem, KUBERNETES_HEADER};
 use causeway_model::{MaybeKnown, ReasonCode};
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
 use http::{HeaderValue, Method, Request, StatusCode};
@@ -137,6 +137,7 @@ impl GatewayAdminApi {
             .method(method)
             .uri(path)
             .header(HOST, "localhost")
+            .header(KUBERNETES_HEADER, "true")
             .header(CONTENT_TYPE, "application/json")
             .body(Body::from(body.to_vec()))
             .map_err(|error| GatewayAdminError::Unreachable(error.to_string()))?;

@@ -1,5 +1,6 @@
 //! The kinds of Kubernetes objects that are synced to the registry.
 
+use causeway_documents::kubernetes::GROUP;
 use causeway_documents::{StoredKind, stored_kinds};
 use kube::core::{ApiResource, GroupVersionKind};
 use std::sync::LazyLock;
@@ -27,8 +28,6 @@ pub(crate) enum SourceForm {
     GatewayRoute,
 }
 
-/// The API group of Causeway's own kinds.
-const GROUP: &str = "causeway.mesh";
 pub(crate) const GATEWAY_API: &str = "gateway.networking.k8s.io";
 
 /// Exports the Service of the same name to some clusters, or to all.

@@ -16,6 +16,7 @@ pub(crate) mod grants;
 mod invitations;
 pub(crate) mod object_status;
 mod ownership;
+mod placeholders;
 mod proxy_admission;
 pub(crate) mod references;
 mod round;

@@ -215,6 +215,17 @@ pub struct DryRunCounts {
     pub others: u64,
 }
 
+/// Requests the receiver's history of documents.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct AskHistory {}
+
+/// The reply to [`AskHistory`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct HistoryCopy {
+    /// One JSON object per line, as in the gateway's file.
+    pub lines: String,
+}
+
 /// Requests the seal key with which the receiver opens its replica of the registry.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct AskSealKey {}
@@ -291,6 +302,10 @@ messages! {
         26 = SealKey(SealKeyCopy),
         /// Connections that leave the mesh.
         27 = Outside(RelayedOutside),
+        /// Requests the history of documents.
+        28 = AskHistory(AskHistory),
+        /// The history of documents.
+        29 = History(HistoryCopy),
         /// The state of an evacuation's services. Confirmed with [`FactsUpdated`].
         60 = Assessment(SharedAssessment),
     }

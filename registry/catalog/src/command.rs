@@ -323,6 +323,16 @@ impl CommandBody {
         }
     }
 
+    /// The format version of the first release that knows this command, whatever its fields hold.
+    pub fn first_format(&self) -> u16 {
+        match self.required_number() {
+            ..Self::AFTER_EXTENSIONS | Self::OPAQUE_PORTS.. => format::OLDEST_RELEASED,
+            Self::AFTER_EXTENSIONS..=39 => 3,
+            40..=52 => 4,
+            _ => format::LATEST,
+        }
+    }
+
     fn has_opaque_ports(&self) -> bool {
         let opaque = |ports: &PortSet| ports.iter().any(|port| port.protocol == Protocol::Opaque);
         match self {

@@ -75,6 +75,7 @@ pub use examine::{DatabaseReport, examine, salvage};
 pub use message::MAX_BODY;
 pub use network::{RaftCallFuture, RaftTransport};
 pub use propose::{CommittedChange, ProposeError};
+pub use record::required_format;
 pub use registry::{InitError, Registry, ReplicaLagError};
 pub use status::{LearnerLag, MemberStatus, RegistryRole, RegistryStatus};
 pub use voters::{MAX_VOTER_LAG, VOTER_DEAD_TIMEOUT, VoterCandidate, voters_after_shutdown};

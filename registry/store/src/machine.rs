@@ -9,7 +9,9 @@ use crate::raft::{
     ApplyResult, EntryPayload, LogId, RaftEntry, RaftSnapshot, SnapshotMeta, StoredMembership,
     TypeConfig,
 };
-use crate::record::{RecordError, RecordKind, decode_record, encode_record};
+use crate::record::{
+    RecordError, RecordKind, decode_record, encode_record, required_format, version_of,
+};
 use crate::replica::CatalogReplica;
 use causeway_catalog::{Catalog, CatalogEvent};
 use causeway_model::Revision;
@@ -41,9 +43,11 @@ impl StateMachine {
             Ok((
                 get::<SnapshotHeader>(&state, RecordKind::SnapshotMeta)?,
                 get::<Catalog>(&state, RecordKind::Snapshot)?,
+                state.get(RecordKind::Snapshot.name())?.map(|record| version_of(record.value())),
             ))
         });
-        let (head, catalog) = stored.await?;
+        let (head, catalog, version) = stored.await?;
+        replica.require_format(version.unwrap_or_default());
         let meta = head.map(SnapshotMeta::from).unwrap_or_default();
         let mut machine = Self {
             disk,
@@ -72,6 +76,7 @@ impl StateMachine {
         match entry.payload {
             EntryPayload::Blank => None,
             EntryPayload::Normal(command) => {
+                self.replica.require_format(required_format(&command.body));
                 let at = Revision(entry.log_id.index);
                 let applied = Arc::make_mut(&mut self.catalog).apply(at, &command);
                 events.push((at, applied.events));
@@ -168,6 +173,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, record: Vec<u8>) -> io::Result<()> {
         let head = SnapshotHeader::from(meta);
+        let version = version_of(&record);
         let install = self.disk.write(move |transaction| {
             let catalog = decode_snapshot(&record)
                 .map_err(|error| DatabaseError::record("snapshot from the leader", &error))?;
@@ -175,6 +181,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             Ok(catalog)
         });
         let catalog = install.await?;
+        self.replica.require_format(version);
         self.restore(meta, catalog);
         tracing::info!(
             applied = %revision(self.last_applied),

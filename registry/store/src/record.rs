@@ -7,6 +7,7 @@
 //! Integers use network byte order. The checksum is a truncated SHA-256 of the kind's name,
 //! version, length and payload, so a record cannot pass for one of another kind.
 
+use causeway_catalog::CommandBody;
 use causeway_model::format;
 use causeway_wire::CodecError;
 use causeway_wire::codec::{from_slice_unlimited, to_vec_unlimited};
@@ -101,6 +102,17 @@ pub(crate) fn encode_record<T: Serialize>(
         _ => format::encode(encode),
     };
     wrap(kind, version, &payload?)
+}
+
+/// The format version of the oldest release that can read `command` in the log.
+pub fn required_format(command: &CommandBody) -> u16 {
+    let (version, _) = format::encode(|| to_vec_unlimited(command));
+    version.max(command.first_format())
+}
+
+/// The version in the header of a record that has been decoded.
+pub(crate) fn version_of(record: &[u8]) -> u16 {
+    record.first_chunk().copied().map_or(0, u16::from_be_bytes)
 }
 
 fn wrap(kind: RecordKind, version: u16, payload: &[u8]) -> Result<Vec<u8>, CodecError> {

@@ -1,9 +1,10 @@
 //! Publishes the local catalog and its recent events to the rest of the process.
 
 use causeway_catalog::{Catalog, CatalogEvent, EventLog, EventReplay};
-use causeway_model::Revision;
+use causeway_model::{Revision, format};
 use parking_lot::Mutex;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
 use tokio::sync::watch;
 
 /// The state machine's published output. Catalogs are published atomically and in order.
@@ -13,6 +14,8 @@ pub(crate) struct CatalogReplica {
     /// The index of the last applied log entry of any kind.
     applied: watch::Sender<Revision>,
     events: Mutex<EventLog>,
+    /// The newest format version that a snapshot or an applied entry has needed.
+    format: AtomicU16,
 }
 
 impl CatalogReplica {
@@ -23,7 +26,16 @@ impl CatalogReplica {
             catalog: watch::Sender::new(catalog),
             applied: watch::Sender::new(Revision(0)),
             events,
+            format: AtomicU16::new(format::OLDEST_RELEASED),
         }
+    }
+
+    pub(crate) fn format(&self) -> u16 {
+        self.format.load(Relaxed)
+    }
+
+    pub(crate) fn require_format(&self, version: u16) {
+        self.format.fetch_max(version, Relaxed);
     }
 
     pub(crate) fn catalog(&self) -> Arc<Catalog> {

@@ -13,13 +13,14 @@ const GRPC_RESOURCE_EXHAUSTED: u8 = 8;
 const HTTP_TOO_MANY_REQUESTS: u16 = 429;
 
 /// The reasons, other than close codes, with which a server's sidecar responds.
-const PEER_REFUSALS: [ReasonCode; 10] = [
+const PEER_REFUSALS: [ReasonCode; 11] = [
     ReasonCode::AuthDenied,
     ReasonCode::AuthUnavailable,
     ReasonCode::BadPath,
     ReasonCode::BadRequest,
     ReasonCode::HeadTooLarge,
     ReasonCode::InvalidToken,
+    ReasonCode::IssuerUnavailable,
     ReasonCode::NoRoute,
     ReasonCode::RateLimited,
     ReasonCode::UpstreamClosed,

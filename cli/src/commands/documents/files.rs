@@ -1,7 +1,7 @@
 //! Reads documents from files, directories and standard input.
 
 use super::yaml_tree::{YamlNode, YamlSyntaxError, read};
-use super::{SourceDocument, limit, manifests, resource_label};
+use super::{SourceDocument, kubernetes_form, limit, manifests, resource_label};
 use crate::error::CliError;
 use crate::output;
 use anyhow::{Context, Result, anyhow, bail};
@@ -38,7 +38,7 @@ impl FileArgs {
     /// Reads all documents in flag order, and in name order within directories. Reports all files
     /// with invalid YAML together.
     pub(crate) fn read(&self) -> Result<Vec<SourceDocument>> {
-        parse_documents(&self.texts()?, read, EXAMPLE_HINT)
+        kubernetes_form::convert(parse_documents(&self.texts()?, read, EXAMPLE_HINT)?)
     }
 
     /// Like [`Self::read`], but for Kubernetes manifests. Suggests `hint` if there are none.
@@ -63,7 +63,7 @@ impl FileArgs {
     pub(crate) fn read_to_send(&self) -> Result<Vec<SourceDocument>> {
         let texts = self.texts()?;
         limit::check(texts.iter().map(|(_, text)| limit::min_document_count(text)).sum())?;
-        let found = parse_documents(&texts, read, EXAMPLE_HINT)?;
+        let found = kubernetes_form::convert(parse_documents(&texts, read, EXAMPLE_HINT)?)?;
         limit::check(found.len())?;
         Ok(found)
     }

@@ -5,6 +5,7 @@ use crate::api::{AdminClient, AdminRequest};
 use crate::error::CliError;
 use crate::output;
 use anyhow::Result;
+use causeway_api::text::{format_rough_duration, pluralize};
 use causeway_api::{
     AppliedDocument, ApplyAction, ApplyProblem, ApplyProgress, ApplyRequest, ApplyResponse,
     DocumentError,
@@ -22,40 +23,67 @@ const MAX_CAUSES: usize = 50;
 /// Maximum number of warnings to print.
 const MAX_WARNINGS: usize = 50;
 
-/// Whether documents change the registry.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ApplyMode {
-    Commit,
-    DryRun,
+/// The request that applies `documents`.
+pub(crate) fn request_for(documents: &[SourceDocument]) -> ApplyRequest {
+    ApplyRequest { documents: documents.iter().map(without_status).collect(), ..Default::default() }
 }
 
-/// Applies `documents`, or plans them in a dry run. On failure, calls `done` for each document that
-/// was already applied.
-pub(crate) fn apply(
+/// Sends `body`, which has `documents`, and prints the warnings. On failure, calls `done` for each
+/// document that was already applied.
+pub(crate) fn send(
     api: &AdminClient,
     documents: &[SourceDocument],
-    mode: ApplyMode,
-    mut done: impl FnMut(&AppliedDocument) -> Result<()>,
-) -> Result<Vec<AppliedDocument>> {
-    let dry_run = mode == ApplyMode::DryRun;
-    let body = ApplyRequest { documents: documents.iter().map(without_status).collect(), dry_run };
-    let request = AdminRequest::post("/v1/apply", &body)?.timeout(APPLY_TIMEOUT);
-    match api.send_with_error_body::<ApplyResponse, ApplyProblem>(&request)? {
-        Ok(applied) => {
-            warnings(documents, &applied.documents)
-                .iter()
-                .for_each(|warning| output::warn(warning));
-            Ok(applied.documents)
-        }
-        Err(problem) => {
-            for document in
-                problem.documents.iter().filter(|document| document.state == ApplyProgress::Done)
-            {
-                done(document)?;
-            }
-            Err(apply_error(documents, problem).into())
-        }
+    body: &ApplyRequest,
+    done: impl FnMut(&AppliedDocument) -> Result<()>,
+) -> Result<ApplyResponse> {
+    let applied = submit(api, documents, AdminRequest::post("/v1/apply", body)?, done)?;
+    report(documents, &applied);
+    Ok(applied)
+}
+
+/// Like [`send`], for any request with the response of an apply, and without printing.
+pub(crate) fn submit(
+    api: &AdminClient,
+    documents: &[SourceDocument],
+    request: AdminRequest,
+    done: impl FnMut(&AppliedDocument) -> Result<()>,
+) -> Result<ApplyResponse> {
+    let request = request.timeout(APPLY_TIMEOUT);
+    let problem = match api.send_with_error_body::<ApplyResponse, ApplyProblem>(&request)? {
+        Ok(applied) => return Ok(applied),
+        Err(problem) => problem,
+    };
+    problem.documents.iter().filter(|one| one.state == ApplyProgress::Done).try_for_each(done)?;
+    let is_older = problem.message.contains("unknown field") && problem.mistakes.is_empty();
+    let error = apply_error(documents, problem);
+    Err(if is_older { error.fix("upgrade the gateway: this needs release 0.3") } else { error }
+        .into())
+}
+
+/// Prints the warnings of `applied`, and what its preview cannot know.
+pub(crate) fn report(documents: &[SourceDocument], applied: &ApplyResponse) {
+    warnings(documents, &applied.documents).iter().for_each(|warning| output::warn(warning));
+    let Some(preview) = &applied.preview else { return };
+    if preview.seconds > 0 {
+        output::note(&format!(
+            "# compared with the calls of the last {} from {}; others are not known",
+            format_rough_duration(Duration::from_secs(preview.seconds.into())),
+            pluralize(preview.callers, "caller")
+        ));
     }
+    preview.gaps.iter().for_each(|gap| output::note(&format!("# {gap}")));
+}
+
+/// Formats a result such as `export/orders.shop created`.
+pub(crate) fn line(document: &AppliedDocument) -> String {
+    let action = match document.action {
+        ApplyAction::Created => "created",
+        ApplyAction::Configured => "configured",
+        ApplyAction::Unchanged => "unchanged",
+        ApplyAction::Deleted => "deleted",
+    };
+    let dry = if document.state == ApplyProgress::Planned { " (dry run)" } else { "" };
+    format!("{} {action}{dry}", resource_label(&document.kind, &document.name))
 }
 
 /// Strips `status`, which the gateway ignores and which makes up most of `causeway get` output.
@@ -69,9 +97,12 @@ fn without_status(document: &SourceDocument) -> Value {
 
 /// Formats the gateway's warnings with their source locations.
 fn warnings(documents: &[SourceDocument], applied: &[AppliedDocument]) -> Vec<String> {
-    let messages = documents.iter().zip(applied).flat_map(|(found, document)| {
+    let messages = applied.iter().enumerate().flat_map(|(index, document)| {
         let subject = resource_label(&document.kind, &document.name);
-        let place = move |path: &str| format!("{}: {subject}: {path}", found.location(path));
+        let place = move |path: &str| match documents.get(index) {
+            Some(found) => format!("{}: {subject}: {path}", found.location(path)),
+            None => subject.clone(),
+        };
         document
             .warnings
             .iter()

@@ -32,7 +32,8 @@ resource "oci_identity_policy" "gateways" {
     ]),
     join(" ", [
       "${local.subject} use secrets ${local.scope}",
-      "target.secret.id = '${oci_vault_secret.credential.id}'",
+      "any {target.secret.id = '${local.seal_key_secret_id}',",
+      "target.secret.id = '${oci_vault_secret.credential.id}'}",
     ]),
     # Gateways can neither overwrite nor delete backups.
     join(" ", [

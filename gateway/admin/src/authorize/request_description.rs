@@ -3,7 +3,7 @@
 use axum::http::Method;
 
 /// Request prefixes and their descriptions. `{}` is replaced by the rest of the path.
-const DESCRIPTIONS: [(&str, &str); 37] = [
+const DESCRIPTIONS: [(&str, &str); 38] = [
     ("POST /v1/evacuations", "starting an evacuation"),
     ("DELETE /v1/evacuations", "undoing an evacuation"),
     ("GET /v1/backup", "taking a backup"),
@@ -35,6 +35,7 @@ const DESCRIPTIONS: [(&str, &str); 37] = [
     ("POST /v1/credentials", "creating a credential"),
     ("DELETE /v1/credentials/", "revoking the credential of {}"),
     ("POST /v1/apply", "applying documents"),
+    ("POST /v1/undo", "undoing a change"),
     ("PUT /v1/advertised", "changing the addresses of a gateway"),
     ("PUT /v1/ingresses", "configuring ingresses"),
     ("PATCH /v1/ingresses", "configuring ingresses"),

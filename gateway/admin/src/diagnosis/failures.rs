@@ -41,6 +41,9 @@ pub(super) fn classify(failure: &FailureInfo) -> Reason {
         (Some(ReasonCode::Cancelled), _) => Reason::CancelledCalls,
         (_, ResponsibleParty::Client) => Reason::InvalidRequests,
         (Some(ReasonCode::NoEndpoint), _) => Reason::NoEndpoints,
+        (Some(ReasonCode::AuthUnavailable | ReasonCode::IssuerUnavailable), _) => {
+            Reason::FailedDependency
+        }
         (
             Some(
                 ReasonCode::UpstreamRefused
@@ -237,6 +240,14 @@ fn remedy(service: &ServiceTraffic<'_>, reason: Reason, failure: &str) -> String
         Reason::NoEndpoints => format!(
             "start the application and its sidecar; `causeway services show {name}` lists the \
              endpoints and their health"
+        ),
+        Reason::FailedDependency if failure == ReasonCode::IssuerUnavailable.as_str() => format!(
+            "check that the sidecars of {name} in {cluster} can resolve and reach the `jwksUri` in \
+             its access policies; their logs have the error"
+        ),
+        Reason::FailedDependency => format!(
+            "start or repair the authorization server that `externalAuth` names in the access \
+             policies or routes of {name}; the access log has its error"
         ),
         Reason::LimitedByRoute => format!(
             "unless this is intended, change the matches, limits or faults in the routes of \

@@ -23,6 +23,6 @@ pub(super) async fn download(
         .run(move || registry.backup())
         .await?
         .map_err(|error| ApiError::from_reason(error.reason(), error))?;
-    tracing::info!(bytes = bytes.len(), by = actor.0, "backup created");
+    tracing::info!(bytes = bytes.len(), by = actor.name, "backup created");
     Ok(([(CONTENT_TYPE, "application/octet-stream")], bytes).into_response())
 }

@@ -4,6 +4,7 @@ use crate::error::ApiError;
 use crate::extract::{AuditActor, JsonBody, PathParam};
 use crate::join_tokens::addresses;
 use crate::propose::propose_change;
+use crate::rollback_guard::FORMAT_OF_0_2;
 use axum::extract::State;
 use axum::{Extension, Json};
 use causeway_api::{
@@ -127,11 +128,14 @@ pub(super) async fn rotate(
             ));
         }
     };
-    let root = ca_rotation::start_rotation(&state.replica, &actor.0, own, keep)
+    if own.is_some() {
+        actor.rollback.check_format(FORMAT_OF_0_2)?;
+    }
+    let root = ca_rotation::start_rotation(&state.replica, &actor.name, own, keep)
         .await
         .map_err(|error| ApiError::from_reason(error.reason(), error))?;
     let root = HEXLOWER.encode(&root);
-    tracing::warn!(root, by = actor.0, "new root announced");
+    tracing::warn!(root, by = actor.name, "new root announced");
     Ok(Json(RotateResponse { root }))
 }
 
@@ -140,9 +144,10 @@ pub(super) async fn rotate_seal_key(
     Extension(peers): Extension<ClusterPeers>,
     actor: AuditActor,
 ) -> Result<Json<SealKeyRotated>, ApiError> {
-    let rotated = seal_rotation::rotate(&state.replica, &peers, &actor.0).await;
+    actor.rollback.check_format(FORMAT_OF_0_2)?;
+    let rotated = seal_rotation::rotate(&state.replica, &peers, &actor.name).await;
     let missing = rotated.map_err(|error| ApiError::from_reason(error.reason, error))?;
-    tracing::warn!(by = actor.0, "seal key rotated");
+    tracing::warn!(by = actor.name, "seal key rotated");
     let store = state.replica.node.seal_store();
     let is_updated =
         state.replica.seal_keys().is_ok_and(|keys| store.is_in_key_file(keys.current()));

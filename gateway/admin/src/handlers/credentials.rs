@@ -105,7 +105,7 @@ pub(super) async fn create(
     let verifier = secret_hash(&secret).into();
     propose_change(&state.replica, &actor, CreateToken { id, verifier, kind, uses: 1, expires_at })
         .await?;
-    tracing::warn!(%name, %role, by = actor.0, "admin API credential created");
+    tracing::warn!(%name, %role, by = actor.name, "admin API credential created");
     Ok(Json(CreatedCredential {
         id: id.to_string(),
         credential: format_credential(id, &secret),
@@ -161,7 +161,7 @@ pub(super) async fn revoke(
     for id in ids {
         propose_change(&state.replica, &actor, RevokeToken { id }).await?;
     }
-    tracing::warn!(%name, by = actor.0, "admin API credential revoked");
+    tracing::warn!(%name, by = actor.name, "admin API credential revoked");
     Ok(Json(EmptyResponse {}))
 }
 
@@ -188,6 +188,6 @@ async fn replace_shared(
         CreateToken { id, verifier, kind, uses: 1, expires_at: u64::MAX },
     )
     .await?;
-    tracing::warn!(by = actor.0, "shared admin API credential replaced");
+    tracing::warn!(by = actor.name, "shared admin API credential replaced");
     Ok(Json(EmptyResponse {}))
 }

@@ -59,7 +59,7 @@ pub(super) async fn put(
         return Ok(Json(share(&state, &actor, service).await?));
     }
     let proposed = propose_change(&state.replica, &actor, command).await?;
-    tracing::info!(%service, %to, by = actor.0, "service exported");
+    tracing::info!(%service, %to, by = actor.name, "service exported");
     let CommandOutcome::Exported { handle, unlinked } = proposed.outcome else {
         return Err(ApiError::from_reason(
             ReasonCode::Internal,
@@ -165,7 +165,7 @@ pub(super) async fn delete(
         })?;
     tracing::info!(
         %service, from = query.from.as_deref().unwrap_or(ALL_CLUSTERS),
-        by = actor.0,
+        by = actor.name,
         "export removed"
     );
     Ok(Json(EmptyResponse {}))

@@ -85,7 +85,7 @@ pub(super) async fn leave(
     if !query.force {
         require_other_admitter(&catalog)?;
     }
-    let is_announced = Box::pin(membership::leave(&state, &actor.0)).await?;
+    let is_announced = Box::pin(membership::leave(&state, &actor.name)).await?;
     let own = &state.replica.node.cluster().name;
     let unannounced = (!is_announced).then(|| {
         let message = format!(
@@ -111,7 +111,7 @@ pub(super) async fn leave_named(
         return Err(ApiError::from_reason(ReasonCode::FederationUnknown, message));
     }
     require_other_admitter(&catalog)?;
-    Box::pin(membership::leave(state, &actor.0)).await?;
+    Box::pin(membership::leave(state, &actor.name)).await?;
     Ok(())
 }
 

@@ -52,7 +52,7 @@ pub(super) async fn drain(
     let draining = request.draining;
     let ready = ready_gateways(&state, Instant::now());
     propose_change(&state.replica, &actor, DrainGateway { node, draining, ready }).await?;
-    tracing::info!(gateway = %node, draining, by = actor.0, "gateway drain state changed");
+    tracing::info!(gateway = %node, draining, by = actor.name, "gateway drain state changed");
     show(State(state), PathParam(node.to_string())).await
 }
 
@@ -110,7 +110,7 @@ pub(super) async fn remove(
     let revoked_until = causeway_runtime::clock::unix_now()
         + (state.replica.longest_lifetime() + CLOCK_SKEW_MARGIN).as_secs();
     propose_change(&state.replica, &actor, RemoveGateway { node, revoked_until }).await?;
-    tracing::warn!(gateway = %node, by = actor.0, "gateway removed");
+    tracing::warn!(gateway = %node, by = actor.name, "gateway removed");
     let left = wait_until_removed(&state.replica, node).await;
     Ok(Json(RemovedGateway { left }))
 }
@@ -235,7 +235,7 @@ mod tests {
         let try_drain = async || {
             let answer = drain(
                 State(fixture.state.clone()),
-                AuditActor("test".into()),
+                AuditActor::named("test"),
                 PathParam(own.to_string()),
                 JsonBody(DrainRequest { draining: true }),
             );

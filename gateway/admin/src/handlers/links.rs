@@ -69,7 +69,7 @@ pub(super) async fn remove(
 ) -> Result<Json<EmptyResponse>, ApiError> {
     let cluster: ClusterName = parse_field("cluster", &cluster)?;
     propose_change(&state.replica, &actor, RemoveLink { cluster: cluster.clone() }).await?;
-    tracing::info!(%cluster, by = actor.0, "link removed");
+    tracing::info!(%cluster, by = actor.name, "link removed");
     Ok(Json(EmptyResponse {}))
 }
 
@@ -86,7 +86,7 @@ pub(super) async fn pause(
         PauseLink { cluster: cluster.clone(), paused: request.paused },
     )
     .await?;
-    tracing::info!(%cluster, paused = request.paused, by = actor.0, "link pause state changed");
+    tracing::info!(%cluster, paused = request.paused, by = actor.name, "link pause state changed");
     show(State(state), PathParam(cluster.to_string())).await
 }
 
@@ -150,10 +150,10 @@ pub(super) async fn invite(
     }
     let ttl = seconds("ttl_seconds", request.ttl_seconds, DEFAULT_INVITE_TTL_SECS, MAX_TTL_SECS)?;
     let token =
-        linking::invite(&state.replica, &actor.0, for_cluster, Duration::from_secs(ttl)).await?;
+        linking::invite(&state.replica, &actor.name, for_cluster, Duration::from_secs(ttl)).await?;
     let id = token.core.id_text();
     let expires_at = token.core.expires_at;
-    tracing::info!(token = id, by = actor.0, "link invite created");
+    tracing::info!(token = id, by = actor.name, "link invite created");
     Ok(Json(CreatedToken { id, token: token.to_string(), expires_at, warnings: Vec::new() }))
 }
 
@@ -164,13 +164,13 @@ pub(super) async fn accept(
 ) -> Result<Json<LinkInfo>, ApiError> {
     let token: LinkToken = request.token.parse()?;
     let merge = merge_rule(request.merge_namespaces.as_deref())?;
-    let cluster = linking::accept(&state, &actor.0, &token, merge).await?;
+    let cluster = linking::accept(&state, &actor.name, &token, merge).await?;
     let mut catalog = state.replica.catalog();
     if catalog.link(&cluster).is_none() {
         // This replica lags behind the leader.
         catalog = state.replica.registry.current().await?;
     }
-    tracing::info!(%cluster, by = actor.0, "linked");
+    tracing::info!(%cluster, by = actor.name, "linked");
     let link = require_link(&catalog, &cluster)?;
     let warnings = namespace_warnings(&state, request.merge_namespaces.as_deref());
     Ok(Json(LinkInfo {

@@ -39,7 +39,13 @@ pub(super) async fn set(
     };
     // Before the change, so that neither the new filter nor a disconnect can hide it.
     let recorded = actions.record(&actor, "log-level", &subject);
-    tracing::info!(by = actor.0, processes = request.target, filter, seconds, "log filter changed");
+    tracing::info!(
+        by = actor.name,
+        processes = request.target,
+        filter,
+        seconds,
+        "log filter changed"
+    );
     match workloads {
         Some(workloads) => tell_sidecars(&state, &peers, workloads, change, &mut response).await,
         None => {

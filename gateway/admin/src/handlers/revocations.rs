@@ -66,7 +66,7 @@ pub(super) async fn revoke(
     };
     let ends_at = causeway_runtime::clock::unix_now() + lifetime.as_secs();
     let body = causeway_catalog::Revoke { subjects: subjects.clone(), ends_at };
-    let command = causeway_gateway_state::command(&actor.0, body);
+    let command = causeway_gateway_state::command(&actor.name, body);
     let issued_before = command.at;
     let by = command.by.clone();
     let named = request.identity.as_deref();
@@ -127,7 +127,7 @@ pub(super) async fn reinstate(
         }
     }
     propose_change(&state.replica, &actor, Reinstate { subject: subject.clone() }).await?;
-    tracing::warn!(%subject, by = actor.0, "revocation removed");
+    tracing::warn!(%subject, by = actor.name, "revocation removed");
     Ok(Json(EmptyResponse {}))
 }
 
@@ -175,7 +175,7 @@ mod tests {
         let request =
             RevokeRequest { workload: Some(WorkloadId(7).to_string()), ..RevokeRequest::default() };
         let response =
-            revoke(State(state.clone()), AuditActor("test".into()), JsonBody(request)).await;
+            revoke(State(state.clone()), AuditActor::named("test"), JsonBody(request)).await;
         let Json(made) = response.unwrap_or_else(|error| panic!("{error:?}"));
         let known = list(State(state.clone())).await.0;
         assert_eq!(serde_json::to_value(&made).unwrap(), serde_json::to_value(known).unwrap());
@@ -191,7 +191,7 @@ mod tests {
         assert!(state.workloads.is_alive(WorkloadId(8)), "it has a key that is good");
         let request =
             RevokeRequest { workload: Some(WorkloadId(7).to_string()), ..RevokeRequest::default() };
-        let error = revoke(State(state.clone()), AuditActor("test".into()), JsonBody(request))
+        let error = revoke(State(state.clone()), AuditActor::named("test"), JsonBody(request))
             .await
             .unwrap_err();
         assert_eq!(error.problem.reason.as_str(), "workload-unknown");

@@ -29,7 +29,7 @@ pub(crate) async fn declare(fixture: &Fixture, service: &str) {
     let body = serde_json::from_value(request).unwrap();
     let made = tokens::create(
         State(fixture.state.clone()),
-        AuditActor("test".into()),
+        AuditActor::named("test"),
         Extension(AdminPrincipal::shared()),
         JsonBody(body),
     );

@@ -57,7 +57,7 @@ pub(super) async fn create(
     tracing::info!(
         token = token.core.id_text(),
         role = request.role,
-        by = actor.0,
+        by = actor.name,
         "join token created"
     );
     Ok(Json(CreatedToken {
@@ -132,7 +132,7 @@ pub(super) async fn revoke(
         }
         _ => propose_change(&state.replica, &actor, RevokeToken { id }).await?,
     };
-    tracing::info!(token = %id, by = actor.0, "token revoked");
+    tracing::info!(token = %id, by = actor.name, "token revoked");
     Ok(Json(EmptyResponse {}))
 }
 

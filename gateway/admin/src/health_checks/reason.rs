@@ -74,12 +74,15 @@ reasons! {
         "does not exist, but a route uses it";
     UnknownService = "unknown-service", Client, "is called but not known";
     NoEndpoints = "no-endpoints", Application, "has no healthy endpoint";
+    FailedDependency = "failed-dependency", Policy,
+        "depends on an authorization server or token issuer that fails";
     CpuStarvation = "cpu-starvation", Mesh, "does not get enough CPU time";
     FailingEndpoint = "failing-endpoint", Application, "fails more often than the other endpoints";
     UnreachableService = "unreachable-service", Network, "cannot be reached";
     FailingService = "failing-service", Application, "returns errors";
     DeniedByPolicy = "denied-by-policy", Policy, "denies callers by policy";
     LimitedByRoute = "limited-by-route", Policy, "refuses calls because of a route or limit";
+    StoppedCalls = "stopped-calls", Policy, "has lost callers in other clusters";
     SheddingService = "shedding-service", Application, "sheds requests";
     SlowEndpoint = "slow-endpoint", Application, "is slower than the other endpoints";
     SlowService = "slow-service", Application, "responds slowly";

@@ -4,7 +4,7 @@
 use super::quota::require_share;
 use crate::error::ApiError;
 use crate::scope::{NamespaceScope, namespace_of};
-use causeway_api::{ApplyAction, ResourceDocument};
+use causeway_api::{ApplyAction, DocumentChange, ResourceDocument};
 use causeway_catalog::{Catalog, CatalogLimit};
 use causeway_documents::{DocumentBatch, KindScope, StoredKind, stored_kind};
 use serde_json::{Map, Value};
@@ -19,6 +19,13 @@ impl NamespaceScope {
     /// For a document whose key is in the scope.
     pub(crate) fn contains_document(&self, document: &ResourceDocument) -> bool {
         self.foreign_effect(&document.kind, &document.spec).is_none()
+    }
+
+    /// Whether both versions of a changed document are in the scope.
+    pub(crate) fn contains_change(&self, change: &DocumentChange) -> bool {
+        let mut specs = change.before.iter().chain(&change.after).filter_map(Value::as_object);
+        stored_kind(&change.kind).is_some_and(|kind| self.contains_key(kind, &change.name))
+            && specs.all(|spec| self.foreign_effect(&change.kind, spec).is_none())
     }
 
     /// Refuses access to the document `name`, whether or not it exists.

@@ -222,7 +222,7 @@ async fn a_long_audit_entry_is_cut_between_characters() {
         (format!("x{}", "é".repeat(200)), format!("x{}...", "é".repeat(119))),
     ];
     for (subject, _) in &cases {
-        actions.record(&AuditActor("ana".into()), "test", subject).await;
+        actions.record(&AuditActor::named("ana"), "test", subject).await;
     }
     let all_stored = async {
         while entries.len() < cases.len() {

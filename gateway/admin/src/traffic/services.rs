@@ -101,8 +101,7 @@ impl ServiceTotals {
     pub(crate) fn clusters(&self) -> Vec<ClusterStats> {
         let mut bytes: BTreeMap<ClusterId, f64> = BTreeMap::new();
         for (key, _, counts) in &self.local.edges {
-            let mut ends = key.cluster.into_iter().chain([key.caller_cluster]);
-            if let Some(other) = ends.find(|cluster| *cluster != self.own) {
+            if let Some(other) = super::other_cluster(key, self.own) {
                 let both = counts.bytes_to_server as f64 + counts.bytes_to_client as f64;
                 *bytes.entry(other).or_default() += both / f64::from(self.local.seconds);
             }

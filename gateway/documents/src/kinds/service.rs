@@ -9,7 +9,7 @@ use crate::validation::FieldErrors;
 use causeway_catalog::{
     Catalog, CommandRefusal, DeclarePorts, DefineService, Precondition, RemoveService,
 };
-use causeway_model::{PortSet, ReasonCode, ServiceName, ServicePort};
+use causeway_model::{PortSet, ServiceName, ServicePort};
 use schemars::JsonSchema;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -68,6 +68,15 @@ spec:
   ports: [80/http, 9090/grpc]
 ";
 
+    /// A document without ports leaves them to the workloads, also once those have declared some.
+    fn baseline(stored: ServiceSpec, to: &ServiceSpec) -> ServiceSpec {
+        if to.ports.0.is_empty() {
+            ServiceSpec { ports: to.ports.clone(), ..stored }
+        } else {
+            stored
+        }
+    }
+
     fn status(catalog: &Catalog, name: &ServiceName) -> Map<String, Value> {
         let Some(service) = catalog.service(name) else { return Map::new() };
         let identities: Vec<String> = service.identities.iter().map(ToString::to_string).collect();
@@ -80,22 +89,20 @@ spec:
     }
 
     fn steps(
-        _: &PlanContext,
+        context: &PlanContext,
         name: &ServiceName,
         from: Option<&ServiceSpec>,
         to: &ServiceSpec,
-        errors: &mut FieldErrors,
+        _: &mut FieldErrors,
     ) -> Vec<PlanStep> {
-        let had = from.map(|from| from.ports.0.clone());
-        let ports = to.ports.0.clone();
-        if ports.is_empty() && had.as_ref().is_some_and(|had| !had.is_empty()) {
-            let rule = "a service that has ports must keep at least one: list its ports, or delete \
-                the service";
-            errors.add("spec.ports", Some(&json!([])), ReasonCode::PortsDiffer, rule);
-            return Vec::new();
-        }
+        let had = context.catalog.service(name).map(|service| service.ports.clone());
+        let ports = match &had {
+            Some(had) if to.ports.0.is_empty() => had.clone(),
+            _ => to.ports.0.clone(),
+        };
         let failover = to.failover;
-        let first = from.is_some_and(|from| from.ports.0.is_empty() && from.failover == failover);
+        let first = had.as_ref().is_some_and(PortSet::is_empty)
+            && from.is_some_and(|from| from.failover == failover);
         let was = Precondition::Service(had);
         let service = name.clone();
         // Gateways of earlier releases support declaring ports, but not changing them.

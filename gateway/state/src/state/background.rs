@@ -71,6 +71,7 @@ pub fn spawn_tasks(state: &GatewayState, peers: &ClusterPeers) {
     tasks.spawn_critical("assessments", async move {
         stop.run_until_cancelled(assessments.keep_saved()).await;
     });
+    tasks.spawn_critical("history", state.history.clone().run(peers.clone(), tasks.token()));
     tasks.spawn_critical("virtual addresses", state.vips.clone().run(tasks.token()));
 }
 

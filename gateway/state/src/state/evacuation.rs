@@ -16,7 +16,7 @@ mod supervisor;
 
 pub use baseline::{BASELINE_WINDOWS, error_baseline};
 pub(super) use driver::run;
-pub use observation::{FleetObservation, ObservedService, observe_fleet, report_to_peer};
+pub use observation::{FleetObservation, ObservedService, observe_fleet, report_to_peer, sample};
 pub use older_releases::{adapt_for_older_peer, adapt_for_older_sidecar, ignores_limits};
 pub use placement::{ServicePlacement, locate_all};
 pub use progress::OpenCalls;

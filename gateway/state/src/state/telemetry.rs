@@ -26,7 +26,9 @@ use crate::dry_runs::DryRunStats;
 use backlog::{QueuedStatistics, StatisticsBacklog};
 use causeway_catalog::Catalog;
 use causeway_model::{ServiceName, SpiffeId, WorkloadId};
-use causeway_stats::{EdgeKey, FINE_STEP, LoggedEvent, OutsideLog, Reporter, TapLog, TrafficStore};
+use causeway_stats::{
+    EdgeKey, FINE_STEP, LoggedEvent, OutsideLog, Reporter, Span, TapLog, TrafficStore,
+};
 use causeway_wire::telemetry::details::TrafficDetails;
 use causeway_wire::telemetry::outside::{OutsideReport, RelayedOutside};
 use causeway_wire::telemetry::siblings::{AttributedReport, RelayedDetails, RelayedReports};
@@ -146,20 +148,26 @@ impl TelemetryState {
         if let Some((_, sums)) = cached.iter().find(|(known, _)| *known == key) {
             return Arc::clone(sums);
         }
-        let mut store = self.store();
-        let span = store.span(seconds, now);
-        let mut edges = Vec::new();
-        let mut after = None;
-        while let Some(last) = store.sum_edges(&span, after.as_ref(), EDGES_PER_LOCK, &mut edges) {
-            after = Some(last);
-            MutexGuard::bump(&mut store);
-        }
-        drop(store);
-        let sums = Arc::new(EdgeSums { seconds: span.seconds(), edges });
+        let span = self.store().span(seconds, now);
+        let sums = Arc::new(self.edges_in(&span, |_| true));
         cached.retain(|((_, interval), _)| *interval == key.1);
         cached.truncate(CACHED_WINDOWS - 1);
         cached.push((key, Arc::clone(&sums)));
         sums
+    }
+
+    /// The traffic in `span` of the edges that `select` accepts. It is called with a lock held.
+    pub fn edges_in(&self, span: &Span, mut select: impl FnMut(&EdgeKey) -> bool) -> EdgeSums {
+        let mut store = self.store();
+        let mut edges = Vec::new();
+        let mut after = None;
+        while let Some(last) =
+            store.sum_edges(span, after.as_ref(), EDGES_PER_LOCK, &mut select, &mut edges)
+        {
+            after = Some(last);
+            MutexGuard::bump(&mut store);
+        }
+        EdgeSums { seconds: span.seconds(), edges }
     }
 
     /// The latest status of `workload`.

@@ -192,7 +192,7 @@ fn ten_thousand_services_with_three_callers_each_have_room_and_their_own_history
     let span = store.span(60, START + 2);
     let mut sums = Vec::new();
     let mut after = None;
-    while let Some(last) = store.sum_edges(&span, after.as_ref(), 700, &mut sums) {
+    while let Some(last) = store.sum_edges(&span, after.as_ref(), 700, |_| true, &mut sums) {
         after = Some(last);
     }
     assert_eq!((sums.len(), store.dropped_rows()), (30_001, 0));

@@ -3,7 +3,8 @@
 use super::objects::GATEWAY;
 use crate::labels::INGRESS;
 use crate::object_key::ObjectKey;
-use crate::resources::route_spec::{items, label_within};
+use crate::resources::route_spec::label_within;
+use causeway_documents::kubernetes::items;
 use causeway_model::ingress::ACCOUNT_SUFFIX;
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::{Service, ServiceAccount};

@@ -4,7 +4,8 @@
 //! a Service in another namespace applies only to clients in the route's namespace. `references.rs`
 //! has already removed unusable references.
 
-use super::route_spec::{callers, items, label};
+use super::route_spec::label;
+use causeway_documents::kubernetes::{callers, items};
 use serde_json::{Map, Value, json};
 
 /// The API group of `ServiceImport`, which refers to the service in all clusters.

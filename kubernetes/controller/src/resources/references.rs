@@ -9,11 +9,11 @@ mod tests;
 
 use super::gateway_api::{MULTICLUSTER, is_parent, percent};
 use super::grants::{GrantTarget, ReferenceGrants};
-use super::route_spec::items;
 use super::translate::ObjectRejection;
 use crate::kinds::{SourceForm, SourceKind};
 use crate::object_key::ObjectKey;
 use crate::pods::DeclaredServices;
+use causeway_documents::kubernetes::items;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 

@@ -297,22 +297,4 @@ impl ResourceReconciler {
         }
         Ok(refusal)
     }
-
-    /// Deletes the empty service that an export has created, if no Service of that name has joined
-    /// the mesh. No object owns it, so nothing else would.
-    async fn remove_placeholder(&self, name: &str) -> Result<(), GatewayAdminError> {
-        let path = format!("/v1/resources/Service/{name}");
-        let is_empty = |list: &Value| list.as_array().is_none_or(Vec::is_empty);
-        let removal = async {
-            let service: Value = self.admin.get(&path).await?;
-            if is_empty(&service["spec"]["ports"]) && is_empty(&service["status"]["identities"]) {
-                self.admin.send(Method::DELETE, &path, Vec::new()).await?;
-            }
-            Ok(())
-        };
-        match removal.await {
-            Err(GatewayAdminError::Refused { .. }) => Ok(()),
-            removed => removed,
-        }
-    }
 }

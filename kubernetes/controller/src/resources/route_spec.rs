@@ -1,6 +1,5 @@
 //! Building blocks for the `spec` of a route.
 
-use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use std::borrow::Cow;
 
@@ -19,14 +18,4 @@ pub(crate) fn label_within(name: &str, length: usize) -> Cow<'_, str> {
     let digest = data_encoding::HEXLOWER.encode(digest.get(..5).unwrap_or_default());
     let start: String = name.chars().take(length - digest.len() - 1).collect();
     format!("{}-{digest}", start.replace('.', "-")).into()
-}
-
-/// The items of a list that may be missing.
-pub(crate) fn items(list: Option<&mut Value>) -> impl Iterator<Item = &mut Value> {
-    list.and_then(Value::as_array_mut).into_iter().flatten()
-}
-
-/// The `from` value for all clients in a namespace.
-pub(crate) fn callers(namespace: &str) -> Value {
-    json!([{ "namespace": namespace }])
 }

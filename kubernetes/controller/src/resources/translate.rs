@@ -4,11 +4,12 @@
 //! control over others. Causeway's own namespace is the exception.
 
 use super::gateway_api;
-use super::route_spec::{callers, items, label};
+use super::route_spec::label;
 use crate::install_scope::{POD_ATTESTOR, PROXY_ATTESTOR};
 use crate::kinds::{SourceForm, SourceKind};
 use causeway_api::API_VERSION;
 use causeway_documents::is_unset;
+use causeway_documents::kubernetes::{AllowedNamespaces, document_spec};
 use causeway_runtime::suggest::is_typo;
 use kube::ResourceExt;
 use kube::core::DynamicObject;
@@ -104,7 +105,16 @@ pub(crate) fn spec(
                 return Err(ObjectRejection::new("invalid", message));
             }
             let targets = if is_platform { AllowedNamespaces::Any } else { AllowedNamespaces::Own };
-            causeway_spec(source.kind, &object.name_any(), &namespace, targets, given).map(Some)
+            let name = object.name_any();
+            if source.kind == "Attestor" && [POD_ATTESTOR, PROXY_ATTESTOR].contains(&name.as_str())
+            {
+                let message = format!(
+                    "the attestor name {name} is reserved by Causeway: choose another name"
+                );
+                return Err(ObjectRejection::new("name-reserved", message));
+            }
+            let spec = document_spec(source.kind, &namespace, targets, given);
+            spec.map(Some).map_err(|error| ObjectRejection::new(error.reason(), error.to_string()))
         }
     }
 }
@@ -156,137 +166,6 @@ fn remove_unset_fields(value: &mut Value) {
         Value::Array(items) => items.iter_mut().for_each(remove_unset_fields),
         _ => {}
     }
-}
-
-fn causeway_spec(
-    kind: &str,
-    name: &str,
-    namespace: &str,
-    targets: AllowedNamespaces,
-    mut spec: Map<String, Value>,
-) -> Result<Map<String, Value>, ObjectRejection> {
-    match kind {
-        "AccessPolicy" => {
-            if let Some(service) = spec.get_mut("service").filter(|service| **service != "*.*") {
-                qualify_name(service, namespace, targets)?;
-            }
-            if let Some(server) =
-                spec.get_mut("externalAuth").and_then(|auth| auth.pointer_mut("/server/backendRef"))
-            {
-                qualify_reference(server, namespace, AllowedNamespaces::Any)?;
-            }
-        }
-        "EgressPolicy" => {
-            for exit in items(spec.get_mut("allow")).filter_map(|rule| rule.get_mut("via")) {
-                qualify_name(exit, namespace, AllowedNamespaces::Any)?;
-            }
-        }
-        "Route" => {
-            for parent in items(spec.get_mut("parentRefs")) {
-                qualify_reference(parent, namespace, AllowedNamespaces::Any)?;
-                restrict_to_own_callers(parent, namespace)?;
-            }
-            for rule in items(spec.get_mut("rules")) {
-                qualify_filters(rule, namespace)?;
-                for backend in items(rule.get_mut("backendRefs")) {
-                    qualify_reference(backend, namespace, AllowedNamespaces::Any)?;
-                    qualify_filters(backend, namespace)?;
-                }
-            }
-        }
-        // Otherwise a Secret that does not exist yet would lead to a second federation.
-        "Federation"
-            if spec.contains_key("invitation")
-                && spec.get("create") == Some(&Value::Bool(true)) =>
-        {
-            let message = "a cluster either creates a federation or has an invitation: remove one";
-            return Err(ObjectRejection::new("invalid-value", message.to_owned()));
-        }
-        // The Secret is read when the document is applied.
-        "Link" | "Federation" => drop(spec.remove("invitation")),
-        "Attestor" if name == POD_ATTESTOR || name == PROXY_ATTESTOR => {
-            let message =
-                format!("the attestor name {name} is reserved by Causeway: choose another name");
-            return Err(ObjectRejection::new("name-reserved", message));
-        }
-        _ => {}
-    }
-    Ok(spec)
-}
-
-/// Which services an object may refer to.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum AllowedNamespaces {
-    /// Those in its own namespace.
-    Own,
-    /// Those in any namespace.
-    Any,
-}
-
-/// Qualifies the mirror backends in the filters of a rule or backend.
-fn qualify_filters(part: &mut Value, namespace: &str) -> Result<(), ObjectRejection> {
-    for filter in items(part.get_mut("filters")) {
-        let fields = filter.as_object_mut().into_iter().flat_map(Map::values_mut);
-        for backend in fields.filter_map(|field| field.get_mut("backendRef")) {
-            qualify_reference(backend, namespace, AllowedNamespaces::Any)?;
-        }
-    }
-    Ok(())
-}
-
-/// Restricts a route for a service in another namespace to clients in the route's namespace.
-fn restrict_to_own_callers(parent: &mut Value, namespace: &str) -> Result<(), ObjectRejection> {
-    let service = parent.get("name").and_then(Value::as_str).unwrap_or_default().to_owned();
-    let is_own = service.split_once('.').is_none_or(|(_, its)| its == namespace);
-    if is_own {
-        return Ok(());
-    }
-    let Some(fields) = parent.as_object_mut() else { return Ok(()) };
-    let from = fields.entry("from").or_insert(Value::Null);
-    if is_unset("from", from) {
-        *from = callers(namespace);
-    }
-    let foreign =
-        from.as_array().into_iter().flatten().filter_map(|from| from.get("namespace")?.as_str());
-    if let Some(other) = foreign.into_iter().find(|other| *other != namespace) {
-        let message = format!(
-            "{service} is in another namespace, so a route in namespace {namespace} applies only \
-             to clients there, not to those in {other}: create it in {other}, or in the service's \
-             namespace"
-        );
-        return Err(ObjectRejection::new("other-namespace", message));
-    }
-    Ok(())
-}
-
-fn qualify_reference(
-    reference: &mut Value,
-    namespace: &str,
-    which: AllowedNamespaces,
-) -> Result<(), ObjectRejection> {
-    reference.get_mut("name").map_or(Ok(()), |name| qualify_name(name, namespace, which))
-}
-
-/// Adds the namespace to a service name that has none. Non-string values are left for the registry
-/// to reject.
-fn qualify_name(
-    service: &mut Value,
-    namespace: &str,
-    which: AllowedNamespaces,
-) -> Result<(), ObjectRejection> {
-    let Some(name) = service.as_str() else { return Ok(()) };
-    match name.split_once('.') {
-        None => *service = format!("{name}.{namespace}").into(),
-        Some((_, other)) if other != namespace && which == AllowedNamespaces::Own => {
-            let message = format!(
-                "{name} is in namespace {other}, but an object in namespace {namespace} can only \
-                 configure services in its own namespace: create it in {other}"
-            );
-            return Err(ObjectRejection::new("other-namespace", message));
-        }
-        Some(_) => {}
-    }
-    Ok(())
 }
 
 #[cfg(test)]

@@ -57,6 +57,7 @@ impl ResponsibleParty {
             | ReasonCode::NotAWorkload
             | ReasonCode::Revoked
             | ReasonCode::InvalidToken
+            | ReasonCode::IssuerUnavailable
             | ReasonCode::LinkRemoved
             | ReasonCode::OutsideMesh
             | ReasonCode::NoRoute

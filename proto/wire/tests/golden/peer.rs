@@ -55,6 +55,8 @@ pub(crate) fn messages() -> Examples<PeerMessage> {
         .with("ask-causes", AskCauses {})
         .with("causes", LocalCauses { json: "[]".into() })
         .with("ask-dry-runs", AskDryRuns {})
+        .with("ask-history", AskHistory {})
+        .with("history", HistoryCopy { lines: "{}".into() })
         .with(
             "dry-run-counts",
             DryRunCounts { for_ms: 1 << 40, refusals: dry_run_refusals(), others: u64::MAX },

@@ -57,6 +57,11 @@ impl Registry {
         CommandBody::format_number(version).is_some_and(|number| support.lacks(node, number))
     }
 
+    /// The format version of the oldest release that can start from this replica.
+    pub fn required_format(&self) -> u16 {
+        self.inner.replica.format()
+    }
+
     /// Checks that the members support the command.
     pub(super) async fn check_supported(
         &self,

@@ -15,6 +15,7 @@ mod interface;
 mod mixed;
 mod overflow;
 mod raft;
+mod rollback_notice;
 mod statistics;
 mod stored_data;
 mod upgrade;

@@ -4,6 +4,7 @@ mod applications;
 mod changes;
 mod hangs;
 mod hosts;
+mod mutations;
 mod network;
 mod outcomes;
 mod services;
@@ -129,16 +130,21 @@ fn apply(mesh: &Mesh, context: &str, kind: &str, name: &str, spec: &str) {
 }
 
 /// Two clients that each send up to 40 requests a second, until this is dropped.
-struct Callers(Arc<AtomicBool>);
+pub(crate) struct Callers(Arc<AtomicBool>);
 
 impl Callers {
-    fn start(addr: SocketAddr) -> Self {
+    pub(crate) fn start(addr: SocketAddr) -> Self {
+        Self::every(addr, Duration::from_millis(25))
+    }
+
+    /// With this `pause` after each request.
+    pub(crate) fn every(addr: SocketAddr, pause: Duration) -> Self {
         let stop = Arc::<AtomicBool>::default();
         for stop in [stop.clone(), stop.clone()] {
             std::thread::spawn(move || {
                 while !stop.load(Relaxed) {
                     let _ = get(addr, "/");
-                    std::thread::sleep(Duration::from_millis(25));
+                    std::thread::sleep(pause);
                 }
             });
         }

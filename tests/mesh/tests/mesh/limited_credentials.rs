@@ -24,10 +24,11 @@ const CLUSTER_ROUTES: &str = "
     DELETE /revocations";
 
 /// The lists in which an admin sees both namespaces.
-const LISTS: [&str; 10] = [
+const LISTS: [&str; 11] = [
     "/access/report",
     "/edges",
     "/exports",
+    "/history",
     "/resources/route",
     "/services",
     "/sidecars",
@@ -52,6 +53,9 @@ const OBJECT_REQUESTS: [(&str, &str); 9] = [
     ("DELETE /resources/{kind}/{name}", "/resources/accesspolicy/db.NS"),
 ];
 
+/// The routes that name something by an ID or revision.
+const ROUTES_BY_ID: [&str; 3] = ["DELETE /tokens/{id}", "GET /watches/{id}", "POST /undo"];
+
 fn apply(kind: &str, name: &str, spec: &Value) -> Value {
     let metadata = json!({ "name": name });
     json!({ "documents": [{
@@ -66,10 +70,13 @@ fn posts() -> Vec<(&'static str, Value)> {
         json!({ "name": "db.NS", "from": [{ "namespace": "shop" }, { "namespace": "NS" }] });
     let token =
         |field: &str, value| json!({ "role": "workload", "namespace": "shop", field: value });
+    let dry_run = |field: &str, value| json!({ "documents": [], "dry_run": true, field: value });
     vec![
         ("/access/test", json!({ "from": "shop/web", "to": "db.NS:80" })),
         ("/tokens", token("services", json!(["db.NS"]))),
         ("/tokens", token("namespace", json!("NS"))),
+        ("/apply", dry_run("delete", json!([{ "kind": "Route", "name": "db.NS" }]))),
+        ("/apply", dry_run("prune", json!(["NS"]))),
         ("/apply", apply("Service", "new.NS", &json!({}))),
         ("/apply", apply("Export", "db.NS", &json!({ "to": ["phx"] }))),
         ("/apply", apply("EgressPolicy", "new.NS", &json!({}))),
@@ -130,7 +137,7 @@ fn every_route_is_tested_with_a_limited_credential() {
     let lists = lists.map(|path| path.replace("/route", "/{kind}").replace("?after=0", ""));
     let mut tested: BTreeSet<String> = lists.map(|path| format!("GET {path}")).collect();
     tested.extend(posts().iter().map(|(path, _)| format!("POST {path}")));
-    let others = OBJECT_REQUESTS.map(|(route, _)| route).into_iter().chain(["DELETE /tokens/{id}"]);
+    let others = OBJECT_REQUESTS.map(|(route, _)| route).into_iter().chain(ROUTES_BY_ID);
     tested.extend(others.chain(cluster_routes()).map(str::to_owned));
     let api: Value = serde_json::from_str(OPENAPI).unwrap();
     let routes = api["paths"].as_object().unwrap().iter().flat_map(|(path, methods)| {
@@ -177,7 +184,18 @@ fn a_limited_credential_is_confined_to_its_namespace_on_every_route() {
     let mut watch = mesh.process("watch", &Vec::from_iter(watch));
     wait_until(SOON, "the watch has begun", || watch.log().contains("db.shop"));
 
+    let mut watched = apply("AccessPolicy", "later.zebra", &hidden);
+    watched["watch_seconds"] = 1.into();
+    let id = teams.expect("200", "iad", "/apply", &watched)["watch"].as_str().unwrap().to_owned();
     let before = teams.stored();
+    let statuses =
+        ["iad", "shop"].map(|who| teams.get(who, &format!("/watches/{id}"))[..3].to_owned());
+    assert_eq!(statuses, ["200", "404"]);
+    for change in mesh.json(&["history", "--context", "iad"]).as_array().unwrap() {
+        if change.to_string().contains("zebra") {
+            teams.expect("404", "shop", "/undo", &json!({ "revision": change["revision"] }));
+        }
+    }
     for route in cluster_routes() {
         let (method, path) = route.split_once(' ').unwrap();
         let response = teams.send("shop", method, &path.replace(['{', '}'], ""), &json!({}));

@@ -15,6 +15,7 @@ mod attestation;
 mod audit;
 mod backups;
 mod ca_rotation;
+mod changes;
 mod checks;
 mod clock_jumps;
 mod cloud_attestation;

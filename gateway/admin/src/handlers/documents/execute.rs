@@ -36,7 +36,7 @@ pub(super) async fn execute(
     while let Some((_, step)) = steps.get(done) {
         let outcome = match &step.action {
             StepAction::Accept { token, merge } => {
-                let accepted = Box::pin(links::accept(state, &by.0, token, merge.clone())).await;
+                let accepted = Box::pin(links::accept(state, &by.name, token, merge.clone())).await;
                 BatchOutcome::of_step(accepted.err().map(ApiError::from))
             }
             StepAction::Enter(entry) => BatchOutcome::of_step(
@@ -47,7 +47,7 @@ pub(super) async fn execute(
                 BatchOutcome::of_step(proposed.err())
             }
             StepAction::Change(_) => {
-                batch::propose(&state.replica, &by.0, leading_changes(&steps[done..]), &mut last)
+                batch::propose(&state.replica, &by.name, leading_changes(&steps[done..]), &mut last)
                     .await
             }
         };
@@ -77,7 +77,7 @@ fn leading_changes<'a>(steps: &'a [(usize, &'a PlanStep)]) -> impl Iterator<Item
 
 fn log_applied(plan: &DocumentPlan, by: &AuditActor) {
     if plan.action != ApplyAction::Unchanged {
-        tracing::info!(kind = plan.kind, name = plan.name, by = by.0, "resource applied");
+        tracing::info!(kind = plan.kind, name = plan.name, by = by.name, "resource applied");
     }
 }
 

@@ -8,9 +8,13 @@ mod read_and_delete;
 mod size;
 mod validation;
 
+use super::apply::apply;
 use super::*;
 use crate::fixture::Fixture;
 use crate::handlers::tests::{declare, link, unresponsive_address};
+use axum::body::Bytes;
+use axum::response::IntoResponse;
+use causeway_api::{AppliedDocument, ApplyAction, ApplyProblem, ApplyProgress, ApplyResponse};
 use causeway_catalog::{ExportTo, MergeRule};
 use causeway_documents::{StepAction, kinds, target_clusters};
 use causeway_model::{ClusterId, StalePolicy};
@@ -34,9 +38,10 @@ async fn post(
     );
     let response = apply(
         State(fixture.state.clone()),
-        AuditActor("test".into()),
+        AuditActor::named("test"),
         Extension(AdminPrincipal::shared()),
         Extension(RequestWorker::unshared()),
+        Extension(Default::default()),
         body,
     );
     let response = response.await.into_response();

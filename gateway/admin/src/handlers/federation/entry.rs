@@ -5,6 +5,7 @@ use crate::error::ApiError;
 use crate::extract::{AuditActor, JsonBody, parse_field};
 use crate::name_check::federation::check_refused;
 use crate::propose::propose_change;
+use crate::rollback_guard::FORMAT_OF_0_2;
 use axum::Json;
 use axum::extract::State;
 use causeway_api::{
@@ -145,12 +146,13 @@ pub(crate) async fn execute(
     if let Some(message) = entry.missing_consent(&catalog) {
         return Err(ApiError::from_reason(ReasonCode::ConsentRequired, message));
     }
+    actor.rollback.check_format(FORMAT_OF_0_2)?;
     let FederationEntry { name, token, labels, refused, merge, consent } = entry.clone();
     let mut choices: Vec<CommandBody> = Vec::new();
     if let Some(token) = &token {
-        Box::pin(membership::join(state, &actor.0, token, labels, refused)).await?;
+        Box::pin(membership::join(state, &actor.name, token, labels, refused)).await?;
     } else {
-        Box::pin(membership::create(state, &actor.0, name, labels)).await?;
+        Box::pin(membership::create(state, &actor.name, name, labels)).await?;
         let refuse = |cluster| CommandBody::from(RefuseMember { cluster, refused: true });
         choices.extend(refused.into_iter().map(refuse));
     }

@@ -35,7 +35,7 @@ pub(crate) async fn invite(
         own_labels: request.allow_labels.into_iter().collect(),
     };
     let ttl = Duration::from_secs(ttl);
-    let token = membership::invite(&state, &actor.0, invitee, ttl, terms).await?;
+    let token = membership::invite(&state, &actor.name, invitee, ttl, terms).await?;
     let id = token.core.id_text();
     let expires_at = token.core.expires_at;
     Ok(Json(CreatedToken { id, token: token.to_string(), expires_at, warnings: Vec::new() }))
@@ -52,13 +52,13 @@ pub(crate) async fn update(
     let member = require_member(&catalog, &cluster)?;
     if !request.labels.is_empty() || !request.remove_labels.is_empty() {
         let change = RosterChange::Relabel(edited_labels(&member.labels, &request)?);
-        membership::change_member(&state, &catalog, &actor.0, &cluster, change).await?;
+        membership::change_member(&state, &catalog, &actor.name, &cluster, change).await?;
     }
     if let Some(is_admitter) = request.admitter {
         // A cluster that demotes itself must keep the labels that it has just set.
         let catalog = state.replica.registry.current().await?;
         let change = if is_admitter { RosterChange::Promote } else { RosterChange::Demote };
-        membership::change_member(&state, &catalog, &actor.0, &cluster, change).await?;
+        membership::change_member(&state, &catalog, &actor.name, &cluster, change).await?;
     }
     Ok(respond(&state, None))
 }
@@ -90,7 +90,8 @@ pub(crate) async fn remove(
     let cluster: ClusterName = parse_field("cluster", &cluster)?;
     let catalog = state.replica.registry.current().await?;
     require_member(&catalog, &cluster)?;
-    membership::change_member(&state, &catalog, &actor.0, &cluster, RosterChange::Remove).await?;
+    membership::change_member(&state, &catalog, &actor.name, &cluster, RosterChange::Remove)
+        .await?;
     Ok(respond(&state, remaining_link(&catalog, &cluster)))
 }
 

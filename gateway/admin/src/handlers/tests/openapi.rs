@@ -78,6 +78,10 @@ impl OpenApiBuilder {
                 self.response::<api::ApplyResponse>("200", JSON);
                 self.response::<api::ApplyProblem>("default", JSON);
             }
+            ("post", "/v1/undo") => {
+                self.response::<api::ApplyResponse>("200", JSON);
+                self.response::<api::ApplyProblem>("default", JSON);
+            }
             ("put" | "patch", "/v1/ingresses") => {
                 self.request::<api::ingresses::IngressesRequest>()
             }

@@ -301,7 +301,8 @@ impl ObservedService {
     }
 }
 
-fn sample(counts: &TrafficCounts) -> CallSample {
+/// The calls in `counts`, in the form that a [verdict](crate::verdict) needs.
+pub fn sample(counts: &TrafficCounts) -> CallSample {
     let millis = |percent| {
         if counts.latency.count() < MIN_EVIDENCE {
             return 0;

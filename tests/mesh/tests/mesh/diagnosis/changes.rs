@@ -20,21 +20,21 @@ fn each_outage_names_its_own_change_and_no_other() {
     let app = Service::http("ok");
     let route = |rule: &str| format!("{{ parentRefs: [{{ name: SERVICE }}], rules: [{rule}] }}");
     let changes = [
-        ("AccessPolicy", "{ service: SERVICE }".to_owned(), "set-access-policy"),
-        ("Route", route("{ matches: [{ path: { type: Exact, value: /x } }] }"), "set-route"),
-        ("Route", route("{ backendRefs: [{ name: missing.shop }] }"), "set-route"),
+        ("AccessPolicy", "{ service: SERVICE }".to_owned()),
+        ("Route", route("{ matches: [{ path: { type: Exact, value: /x } }] }")),
+        ("Route", route("{ backendRefs: [{ name: missing.shop }] }")),
     ];
     let names = ["s0.shop:80", "s1.shop:80", "s2.shop:80"];
     let serve = |sidecar: SidecarBuilder, name| sidecar.serve(name, app.addr());
     let _server = names.into_iter().fold(mesh.sidecar(&iad, "server"), serve).start();
     let web = names.iter().fold(mesh.sidecar(&iad, "web"), |web, name| web.listen(name)).start();
     let _callers = names.map(|name| Callers::start(web.addr(name)));
-    for (index, (kind, spec, _)) in changes.iter().enumerate() {
+    for (index, (kind, spec)) in changes.iter().enumerate() {
         let service = format!("s{index}.shop");
         apply(&mesh, "iad", kind, &format!("c{index}.shop"), &spec.replace("SERVICE", &service));
     }
-    for (index, (.., command)) in changes.iter().enumerate() {
-        let detail = wait_named(&mesh, &format!("{command} c{index}.shop"));
+    for (index, (kind, _)) in changes.iter().enumerate() {
+        let detail = wait_named(&mesh, &format!("{}/c{index}.shop", kind.to_lowercase()));
         assert_eq!(detail.matches(" ago)").count(), 1, "{detail}");
     }
 }

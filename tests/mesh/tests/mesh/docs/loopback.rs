@@ -120,6 +120,11 @@ fn operations() {
 }
 
 #[test]
+fn changes() {
+    follow("docs/changes.md");
+}
+
+#[test]
 fn disaster_recovery() {
     follow("docs/disaster-recovery.md");
 }

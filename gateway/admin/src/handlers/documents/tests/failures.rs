@@ -1,6 +1,9 @@
 //! Refusals and concurrent changes while plans are executed.
 
 use super::*;
+use crate::handlers::documents::request::parse_apply_request;
+use causeway_documents::{DocumentPlan, PlanContext};
+use std::sync::Arc;
 
 /// Plans `documents` against the current catalog.
 fn planned(fixture: &Fixture, documents: &[Value]) -> Vec<DocumentPlan> {
@@ -68,7 +71,7 @@ async fn concurrent_changes_are_not_overwritten() {
         applied(&fixture, std::slice::from_ref(theirs)).await;
         let before = fixture.state.replica.catalog();
         let refused =
-            execute::execute(&fixture.state, &AuditActor("test".into()), mine).await.err().unwrap();
+            execute::execute(&fixture.state, &AuditActor::named("test"), mine).await.err().unwrap();
         let status = refused.error.status.as_u16();
         let problem = refused.error.problem;
         assert_eq!((status, problem.reason.as_str()), (409, "resource-changed"), "{problem:?}");
@@ -96,7 +99,7 @@ async fn a_partly_applied_document_lists_its_applied_fields() {
     let StepAction::Change(second) = &mut plans[0].steps[1].action else { panic!("no change") };
     second.was = causeway_catalog::Precondition::Link(None);
     let refused =
-        execute::execute(&fixture.state, &AuditActor("test".into()), plans).await.err().unwrap();
+        execute::execute(&fixture.state, &AuditActor::named("test"), plans).await.err().unwrap();
     let problem = refused.error.problem;
     assert_eq!(
         (refused.states[0], &refused.done[..]),

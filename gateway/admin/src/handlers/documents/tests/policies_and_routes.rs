@@ -49,7 +49,7 @@ async fn an_access_policy_is_created_updated_shown_and_deleted() {
     assert!(
         remove(
             State(fixture.state.clone()),
-            AuditActor("test".into()),
+            AuditActor::named("test"),
             Extension(AdminPrincipal::shared()),
             path("callers.shop")
         )
@@ -58,7 +58,7 @@ async fn an_access_policy_is_created_updated_shown_and_deleted() {
     );
     let gone = remove(
         State(fixture.state.clone()),
-        AuditActor("test".into()),
+        AuditActor::named("test"),
         Extension(AdminPrincipal::shared()),
         path("callers.shop"),
     )
@@ -198,7 +198,7 @@ async fn a_route_is_created_updated_shown_and_deleted() {
     assert!(
         remove(
             State(fixture.state.clone()),
-            AuditActor("test".into()),
+            AuditActor::named("test"),
             Extension(AdminPrincipal::shared()),
             path("canary.shop")
         )

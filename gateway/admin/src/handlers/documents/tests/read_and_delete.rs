@@ -50,7 +50,7 @@ async fn resources_are_paged_and_deleted() {
         let path = Path((kind.to_owned(), name.to_owned()));
         let response = remove(
             State(fixture.state.clone()),
-            AuditActor("test".into()),
+            AuditActor::named("test"),
             Extension(AdminPrincipal::shared()),
             path,
         )

@@ -1,7 +1,9 @@
 //! Size limits of an apply request.
 
 use super::*;
+use crate::handlers::documents::request::parse_apply_request;
 use crate::request_limits::{MAX_BODY_BYTES, MAX_BULK_BODY_BYTES};
+use causeway_api::MAX_DOCUMENTS;
 
 #[test]
 fn ten_thousand_services_and_exports_fit_in_one_request() {

@@ -85,7 +85,6 @@ async fn all_errors_are_reported_and_nothing_is_changed() {
         (2, "spec.stale", "did you mean \"serve-last\"?"),
         (2, "spec.paused", "boolean"),
         (2, "spec.mergeNamespaces[0]", "DNS label"),
-        (3, "spec.ports", "ports-differ"),
         (4, "spec.ports[0]", "protocol"),
         (5, "spec.to", "the list is empty"),
         (6, "spec.to", "export-to-self"),

@@ -1,0 +1,91 @@
+//! A gateway undoes a watched change that makes calls fail, and a rollout stops there.
+
+use super::{document, route_to, try_apply, works, write};
+use crate::diagnosis::Callers;
+use causeway_test_mesh::{Mesh, SOON, Service, wait_until, within};
+use serde_json::json;
+use std::time::Duration;
+
+const PAY: &str = "pay.shop:80";
+const CLUSTERS: [&str; 4] = ["iad", "phx", "lhr", "fra"];
+const UNDONE: Duration = Duration::from_secs(30);
+
+fn wait_calls(mesh: &Mesh, context: &str) {
+    wait_until(SOON, "the gateway knows the calls", || {
+        mesh.ok(&["edges", "--context", context]).contains("pay.shop")
+    });
+}
+
+#[test]
+fn a_bad_route_reaches_only_the_first_of_four_clusters_and_is_undone() {
+    let mesh = Mesh::new("watch-fleet");
+    let app = Service::http("ok");
+    let fleet = CLUSTERS.map(|name| {
+        let cluster = mesh.cluster(name).start();
+        let sidecar = mesh.sidecar(&cluster, name).serve(PAY, app.addr()).listen(PAY).start();
+        wait_until(SOON, "its calls work", || works(sidecar.addr(PAY)));
+        (Callers::every(sidecar.addr(PAY), Duration::from_millis(200)), sidecar, cluster)
+    });
+    CLUSTERS.iter().for_each(|name| wait_calls(&mesh, name));
+    let all = CLUSTERS.join(",");
+    let routes = || mesh.ok(&["get", "routes", "-o", "yaml", "--context", &all]);
+    let good = try_apply(&mesh, &[route_to("pay.shop")], &["--watch=2s", "--context", &all]);
+    assert_eq!(good.stderr.matches("fared as before").count(), 4, "{}", good.stderr);
+    assert_eq!(good.ok().matches("route/pay.shop created").count(), 4);
+    let before = routes();
+    let bad = [route_to("pya.shop")];
+
+    let stopped = ["was undone", "calls to", "stopped at iad", "not tried: phx,lhr,fra"];
+    try_apply(&mesh, &bad, &["--watch", "--context", &all]).refused(&stopped);
+    assert_eq!(routes(), before);
+    let first = fleet[0].1.addr(PAY);
+    wait_until(SOON, "calls work again", || works(first));
+
+    let command = ["apply", "-f", &write(&mesh, &bad), "--watch", "--context", &all];
+    let mut cli = mesh.process("cli", &command.map(str::to_owned));
+    wait_until(SOON, "calls fail", || !works(first));
+    cli.kill();
+    let took = wait_until(within(UNDONE), "the gateway undoes it", || works(first));
+    println!("undone {took:.1?} after the command was killed");
+    assert_eq!(routes(), before);
+    let changes = CLUSTERS.map(|name| mesh.json(&["history", "route", "--context", name]));
+    assert_eq!(changes.each_ref().map(|changes| changes.as_array().unwrap().len()), [5, 1, 1, 1]);
+    assert!(changes[0][0]["by"].as_str().unwrap().starts_with("watch of "));
+}
+
+#[test]
+fn it_notices_one_denied_caller_and_one_that_has_lost_its_export() {
+    let mesh = Mesh::new("watch-callers");
+    let (iad, phx) = mesh.pair(1);
+    let app = Service::http("ok");
+    let pay = mesh.sidecar(&iad, "pay").serve(PAY, app.addr()).listen(PAY).start();
+    mesh.ok(&["export", "pay.shop", "--context", "iad"]);
+    let web = mesh.sidecar(&phx, "web").listen(PAY).start();
+    wait_until(SOON, "its calls work", || works(web.addr(PAY)));
+    let _busy = Callers::start(pay.addr(PAY));
+    let _rare = Callers::every(web.addr(PAY), Duration::from_millis(500));
+    wait_until(SOON, "both are known", || mesh.ok(&["edges", "--context", "iad"]).contains("phx"));
+    let only_local = json!([{ "action": "allow", "from": [{ "cluster": "iad" }] }]);
+    for (kind, spec, harm) in [
+        ("AccessPolicy", json!({ "service": "pay.shop", "rules": only_local }), "(denied)"),
+        ("Export", json!({ "to": ["lhr"] }), "stopped"),
+    ] {
+        let change = [document(kind, "pay.shop", &spec)];
+        let parts = ["was undone", "from web.test in phx", harm];
+        try_apply(&mesh, &change, &["--watch", "--context", "iad"]).refused(&parts);
+        wait_until(SOON, "its calls work again", || works(web.addr(PAY)));
+    }
+}
+
+#[test]
+fn a_mistake_for_the_last_cluster_changes_none() {
+    let mesh = Mesh::new("watch-validation");
+    let _clusters = ["iad", "phx"].map(|name| mesh.cluster(name).start());
+    let export = [document("Export", "pay.shop", &json!({ "to": ["phx"] }))];
+    try_apply(&mesh, &export, &["--context", "iad,phx"]).refused(&["this concerns phx"]);
+    assert_eq!(mesh.json(&["history", "--context", "iad"]), json!([]));
+    mesh.run(&["status", "--context", "iad,phx"]).refused(&["takes one context"]);
+    let idle = try_apply(&mesh, &export, &["--watch=1s", "--context", "iad"]);
+    assert!(idle.stderr.contains("too few affected calls"), "{}", idle.stderr);
+    idle.ok();
+}
