@@ -19,11 +19,12 @@ use causeway_model::{GatewayRole, NodeId, ReasonCode, SpiffeId, SpiffeRole, Trus
 use causeway_runtime::{InSpan, log_span};
 use causeway_transport::gateway::allow_gateway_streams;
 use causeway_transport::{
-    Connection, Incoming, PeerError, alpn, close, close_reason, close_reason_text, peer_identity,
+    Connection, Incoming, PeerError, TlsRefusal, TlsRefusalCause, alpn, close, close_reason,
+    close_reason_text, peer_identity, tls_refusal,
 };
 use causeway_wire::{CloseCode, alpn as protocols};
 use std::pin::Pin;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -138,6 +139,11 @@ async fn handshake(
         Ok(Ok(connection)) => Some(connection),
         Ok(Err(error)) => {
             let cause = close_reason_text(&error);
+            // Tunnels and transit have multicast addresses, which name no host.
+            let ip = remote.ip().to_canonical();
+            if tls_refusal(&error).is_some_and(has_other_roots) && !ip.is_multicast() {
+                state.refused_sidecars.other_roots.record(ip, Instant::now());
+            }
             // Expected failures: a gateway dials several addresses and keeps one, and a starting
             // gateway lacks some trust bundles.
             if close_reason(&error) == ReasonCode::ClosedByPeer
@@ -154,6 +160,15 @@ async fn handshake(
             None
         }
     }
+}
+
+/// Whether the client expects this cluster, but with other roots.
+fn has_other_roots(refusal: TlsRefusal) -> bool {
+    use TlsRefusalCause::{BadSignature, UnknownTrustDomain};
+    matches!(
+        refusal,
+        TlsRefusal::ByPeer(BadSignature | UnknownTrustDomain) | TlsRefusal::Local(BadSignature)
+    )
 }
 
 async fn dispatch(

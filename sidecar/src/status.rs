@@ -113,7 +113,8 @@ impl StatusMonitor {
             found.extend(problems::egress(&self.egress, &self.config.capture));
         }
         let looping = self.dns.as_ref().map_or(0, |dns| dns.loops.get());
-        found.extend(problems::dns_loop(looping, &self.config.capture));
+        let dns_loop = problems::dns_loop(looping, &self.config.capture);
+        found.extend(dns_loop.or_else(|| problems::dns_outage(self.dns.as_ref()?)));
         found.extend(problems::small_route_mtu(gateways).or_else(|| {
             let path = paths.iter().find(|path| path.is_mtu_too_small)?;
             Some(problems::small_path_mtu(path, &self.cluster_name(path)))

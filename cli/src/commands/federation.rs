@@ -32,8 +32,7 @@ pub(crate) enum Command {
     /// Change the labels of a member
     Label(MemberLabelArgs),
     /// Make a member an admitter
-    #[command(after_help = PROMOTE_HELP)]
-    Promote(MemberArgs),
+    Promote(MemberPromoteArgs),
     /// Make an admitter an ordinary member
     #[command(after_help = DEMOTE_HELP)]
     Demote(MemberArgs),
@@ -60,7 +59,11 @@ impl Command {
             Self::List(query) => members::show(query, &query.api()?.get(PATH)?),
             Self::Set(args) => args.run(),
             Self::Label(args) => args.member.update(&labels::update(&args.edits)?, "labeled"),
-            Self::Promote(args) => args.update(&admitter(true), "is an admitter"),
+            Self::Promote(MemberPromoteArgs { member, takeover: true }) => member.update(
+                &MemberUpdateRequest { takeover: true, ..Default::default() },
+                "is accepted as an admitter here; run this in every member, including that one",
+            ),
+            Self::Promote(args) => args.member.update(&admitter(true), "is an admitter"),
             Self::Demote(args) => args.update(&admitter(false), "is not an admitter"),
             Self::Refuse(args) => {
                 args.send(&AdminRequest::put(&args.path("refusals"), &())?, "refused")
@@ -83,7 +86,18 @@ const LIST_HELP: &str = "STATE is that of the link with the member, as in `cause
 
 const PROMOTE_HELP: &str = "Run this in an admitter. Admitters can invite, label, promote, demote \
     and remove members. Have at least two, so that losing one cluster does not prevent these \
-    changes.\n\nExamples:\n  causeway federation promote phx";
+    changes. If all are lost, run this with --takeover in every remaining member.\n\nExamples:\n  \
+    causeway federation promote phx\n  causeway federation promote phx --takeover";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = PROMOTE_HELP)]
+pub(crate) struct MemberPromoteArgs {
+    #[command(flatten)]
+    member: MemberArgs,
+    /// All admitters are lost: accept the member as one in this cluster
+    #[arg(long)]
+    takeover: bool,
+}
 
 const DEMOTE_HELP: &str = "Run this in an admitter. The member's open invitations stop working. \
     The last admitter cannot be demoted.\n\nExamples:\n  causeway federation demote phx";
@@ -189,7 +203,7 @@ const LEAVE_HELP: &str = "This removes all links that the federation made, and c
 #[derive(Debug, clap::Args)]
 #[command(after_help = LEAVE_HELP)]
 pub(crate) struct FederationLeaveArgs {
-    /// Leave even as the only admitter, after which no member can ever be added or removed
+    /// Leave even as the only admitter; the other members then need `promote --takeover`
     #[arg(long)]
     force: bool,
     #[command(flatten)]

@@ -35,6 +35,10 @@ pub struct FederationEntryRequest {
     pub existing_exports: Option<ExportConsent>,
     /// The `digest` of a preview. The request fails if the exports have changed since.
     pub previewed: Option<String>,
+    /// For a member: exchange roots and addresses with the admitter that made `token`. The other
+    /// fields have no effect.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub reconnect: bool,
 }
 
 /// What creating or joining a federation would do.
@@ -94,6 +98,9 @@ pub struct MemberUpdateRequest {
     pub remove_labels: Vec<String>,
     /// Whether it is an admitter.
     pub admitter: Option<bool>,
+    /// Accept it as an admitter because all are lost. Only affects this cluster.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub takeover: bool,
 }
 
 /// Changes what this cluster shares with its federation. Omitted fields keep their value.

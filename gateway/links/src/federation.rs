@@ -9,8 +9,10 @@ mod join;
 mod profile;
 mod recording;
 mod signing;
+mod takeover;
 
-pub use join::{join, preview};
+pub use join::{join, preview, reconnect};
+pub use takeover::confirm_takeover;
 
 use crate::LinkError;
 use crate::pairing::new_invitation;

@@ -6,6 +6,7 @@
 //! accept, the gateway state stores it, and TLS decides who may connect.
 
 mod bench;
+mod denials;
 mod dial;
 mod error;
 pub mod federation;

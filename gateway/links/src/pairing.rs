@@ -11,11 +11,11 @@ use causeway_gateway_state::{ClusterReplica, GatewayState};
 use causeway_identity::{ServerRule, client_config, fingerprint};
 use causeway_model::{ClusterName, GatewayRole, HostPort, NodeId};
 use causeway_runtime::clock::unix_now;
-use causeway_transport::gateway::transit_addr;
+use causeway_transport::gateway::{transit_addr, transit_cluster};
 use causeway_transport::tunnel::{proxy_failure, resolve_gateway};
 use causeway_transport::{
-    Connection, FrameError, FrameReader, FrameWriter, HandshakeAttemptError, close, exporter,
-    race_connect,
+    BootstrapEndpoint, Connection, FrameError, FrameReader, FrameWriter, HandshakeAttemptError,
+    close, exporter, race_connect,
 };
 use causeway_wire::join_token::{
     EXPORTER_LABEL, LinkToken, PairSide, TokenCore, pair_proof, verify_pair_proof,
@@ -25,7 +25,7 @@ use causeway_wire::{CloseCode, alpn};
 use futures_util::future::join_all;
 use precheck::precheck;
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -163,11 +163,23 @@ pub(crate) async fn connect_to_inviter(
         trust_domain: core.trust_domain.clone(),
     };
     let tls = client_config(rule, state.replica.node.bundles(), None, alpn::LINK)?;
-    let dial = |addrs| {
-        race_connect(addrs, CONNECT_TIMEOUT, |addr| {
-            state.endpoint.connect(addr, core.cluster_id, NodeId::ANY, tls.clone(), SERVER_NAME)
-        })
+    // While a link is broken, either side may send the other's packets through a tunnel that the
+    // other does not recognize. That does not affect a socket of its own.
+    let is_linked = state.replica.catalog().link_by_id(core.cluster_id).is_some();
+    let connect = |addr: SocketAddr| {
+        let (cluster, tls) = (core.cluster_id, tls.clone());
+        if !is_linked || transit_cluster(addr).is_some() {
+            return state.endpoint.connect(addr, cluster, NodeId::ANY, tls, SERVER_NAME);
+        }
+        let any = if addr.is_ipv4() {
+            Ipv4Addr::UNSPECIFIED.into()
+        } else {
+            Ipv6Addr::UNSPECIFIED.into()
+        };
+        let endpoint = BootstrapEndpoint::bind(any, state.endpoint.settings())?;
+        endpoint.connect(addr, cluster, NodeId::ANY, tls, SERVER_NAME)
     };
+    let dial = |addrs| race_connect(addrs, CONNECT_TIMEOUT, connect);
     let (addrs, mut tried) = resolve_inviter(core).await;
     let attempts = match dial(addrs).await {
         Ok(connection) => return Ok(connection),

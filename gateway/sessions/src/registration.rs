@@ -3,7 +3,8 @@
 use crate::attached_sidecar::AttachedSidecar;
 use causeway_catalog::{Catalog, DeclarePorts};
 use causeway_gateway_state::{
-    ClusterReplica, LiveWorkloads, RequestError, min_enforcing_version, protocol_mismatch,
+    ClusterReplica, GatewayState, LiveWorkloads, RequestError, min_enforcing_version,
+    protocol_mismatch,
 };
 use causeway_model::{
     Defaults, InstanceDigest, MAX_CLOSED_PORTS, ReasonCode, ServiceName, SpiffeRole,
@@ -11,7 +12,7 @@ use causeway_model::{
 use causeway_presence::{WorkloadRow, WorkloadService};
 use causeway_wire::control::{Advice, MAX_SERVED, Register, ServedService};
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// How long to wait for this replica to apply a change it just proposed.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -102,6 +103,30 @@ pub(crate) async fn register(
     };
     tracing::debug!(services = row.services.len(), weight = row.weight, "registering");
     Ok(workloads.attach(row)?)
+}
+
+/// Replaces a refusal that would stop the sidecar, if a restore may have caused it.
+pub(crate) fn after_restore(
+    state: &GatewayState,
+    sidecar: &AttachedSidecar,
+    register: &Register,
+    error: RequestError,
+) -> RequestError {
+    use ReasonCode::{LostInRestore, MayNotServe, PortsDiffer, ServiceUnknown};
+    let catalog = state.replica.catalog();
+    if !matches!(error.reason, ServiceUnknown | MayNotServe | PortsDiffer)
+        || catalog.last_restore().is_none()
+    {
+        return error;
+    }
+    for served in &register.services {
+        if check_service(&catalog, sidecar, served, PortSource::Configuration).is_err() {
+            let key = (served.name.clone(), sidecar.identity.clone());
+            state.refused_sidecars.lost_services.record(key, Instant::now());
+        }
+    }
+    let message = format!("the registry was restored from a backup, in which {}", error.message);
+    RequestError::new(LostInRestore, message)
 }
 
 /// The services of an accepted registration, and the former ones whose policies it may still read.

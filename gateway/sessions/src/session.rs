@@ -373,6 +373,7 @@ impl<'h> SidecarSession<'h> {
         )
         .await;
         if let Err(error) = registered {
+            let error = registration::after_restore(self.state, &self.sidecar, &request, error);
             let refused = error.into_refusal(request.request);
             tracing::warn!(
                 workload = %self.sidecar.workload,

@@ -36,11 +36,11 @@ pub use state::{
     ConnectionLimitError, ControlConnections, DescriptionMap, DocumentHistory, GatewayCollector,
     GatewayState, LinkTable, LinkedCluster, LiveWorkloads, MAX_ANONYMOUS, MAX_SESSIONS,
     MissedPolicies, ObservedAddrs, OfferSources, OwnStatus, PlatformMirror, PlatformView,
-    RefusedOffers, ReplicaLag, RootId, ServiceViews, SessionFeed, SessionMeter, SessionMetrics,
-    SessionUpdate, SiblingGateways, StateChange, TrustedDomains, ViewRequester, VipAllocator,
-    VipOutcome, VipWaiter, WatchCursor, assessments, cluster_addrs, command, evacuation,
-    explain_access, inbound_policy, link_addrs, min_enforcing_version, names_from, policy_digest,
-    root_id, service_access, spawn_tasks, telemetry,
+    RecentKeys, RefusedOffers, RefusedSidecars, ReplicaLag, RootId, ServiceViews, SessionFeed,
+    SessionMeter, SessionMetrics, SessionUpdate, SiblingGateways, StateChange, TrustedDomains,
+    ViewRequester, VipAllocator, VipOutcome, VipWaiter, WatchCursor, assessments, cluster_addrs,
+    command, evacuation, explain_access, inbound_policy, link_addrs, min_enforcing_version,
+    names_from, policy_digest, root_id, service_access, spawn_tasks, telemetry,
 };
 
 // The fixture is shared with other crates, so it names this one as they do.

@@ -35,6 +35,7 @@ mod name_scope;
 mod offered_ports;
 mod own_status;
 mod platform;
+mod refused_sidecars;
 mod replica;
 mod replica_lag;
 mod resolver;
@@ -64,6 +65,7 @@ pub use metrics::{GatewayCollector, SessionMeter, SessionMetrics};
 pub use missed_policies::MissedPolicies;
 pub use own_status::OwnStatus;
 pub use platform::PlatformMirror;
+pub use refused_sidecars::{RecentKeys, RefusedSidecars};
 pub use replica::{ClusterReplica, TrustedDomains, command};
 pub use replica_lag::ReplicaLag;
 pub use resolver::{cluster_addrs, link_addrs};
@@ -129,6 +131,8 @@ pub struct GatewayState {
     pub history: Arc<DocumentHistory>,
     /// Policy changes that this replica lacks.
     pub missed_policies: Arc<MissedPolicies>,
+    /// Sidecars that know a later registry than this one.
+    pub refused_sidecars: Arc<RefusedSidecars>,
     /// Virtual addresses.
     pub vips: Arc<VipAllocator>,
     /// Cached attestor keys and evidence.
@@ -191,6 +195,7 @@ impl GatewayState {
             transit: Arc::new(TransitRouter::new(replica.node.cluster().id)),
             missed_policies: Arc::new(MissedPolicies::new(replica.clone(), changes.clone())),
             history: Arc::new(DocumentHistory::new(replica.clone())),
+            refused_sidecars: Arc::default(),
             vips: Arc::new(VipAllocator::new(replica.clone(), links.clone())),
             attestors: Arc::new(AttestorCache::new(publishers)),
             platform: services.platform.clone(),

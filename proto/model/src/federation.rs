@@ -80,7 +80,7 @@ pub enum StatementBody {
     },
     /// An admitter decides about a member.
     Decide {
-        /// The statement that made the signer an admitter.
+        /// The statement that made the signer an admitter. All zeros in a takeover.
         authority: StatementId,
         /// The member.
         member: MemberId,
@@ -190,6 +190,13 @@ impl Statement {
     pub fn is_grant(&self) -> bool {
         matches!(self.body, StatementBody::Found { .. })
             || matches!(self.decision(), Some(MemberDecision::Promote))
+    }
+
+    /// Whether its signer promotes itself without authority, because all admitters are lost.
+    pub fn is_takeover(&self) -> bool {
+        self.is_grant()
+            && self.subject() == self.signer
+            && self.authority() == Some(StatementId::default())
     }
 
     /// Whether it ends its subject's membership.

@@ -49,6 +49,7 @@ pub struct GatewayEndpoint {
     control: Arc<quinn::TransportConfig>,
     link: Arc<quinn::TransportConfig>,
     sessions: Arc<quinn::ServerConfig>,
+    settings: TransportSettings,
 }
 
 impl GatewayEndpoint {
@@ -101,7 +102,13 @@ impl GatewayEndpoint {
         link.datagram_receive_buffer_size(Some(DATAGRAM_BUFFER_SIZE));
         let link = Arc::new(link);
         let sessions = Arc::new(sessions);
-        Ok(Self { endpoint, packets: packets.clone(), control, link, sessions })
+        let settings = settings.clone();
+        Ok(Self { endpoint, packets: packets.clone(), control, link, sessions, settings })
+    }
+
+    /// The settings that it was created with.
+    pub fn settings(&self) -> &TransportSettings {
+        &self.settings
     }
 
     /// The same endpoint, for opening connections that have heartbeats.

@@ -16,7 +16,7 @@ use crate::persistent_map::PersistentMap;
 use causeway_model::federation::{
     MemberDecision, MemberId, MemberProfile, SignedStatement, StatementBody, StatementId,
 };
-use causeway_model::{ClusterName, Label};
+use causeway_model::{ClusterName, Label, Since};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -31,6 +31,9 @@ pub struct Roster {
     members: PersistentMap<MemberId, FederationMember>,
     /// How much of `MAX_DECISIONS` is used.
     spent: usize,
+    /// The members whose next takeover this cluster's operator has confirmed.
+    #[serde(with = "Since::<5>")]
+    expected_takeovers: BTreeSet<MemberId>,
 }
 
 impl Roster {
@@ -43,6 +46,7 @@ impl Roster {
             log: StatementLog::default(),
             members: PersistentMap::default(),
             spent: 0,
+            expected_takeovers: BTreeSet::new(),
         };
         roster.insert(founding);
         Some(roster)
@@ -88,6 +92,30 @@ impl Roster {
         self.log.get(&member.profile?)?.content.profile()
     }
 
+    /// The members whose takeover is confirmed, but has not arrived.
+    pub fn expected_takeovers(&self) -> &BTreeSet<MemberId> {
+        &self.expected_takeovers
+    }
+
+    /// Lets `member` make itself an admitter, once.
+    pub fn expect_takeover(&mut self, member: MemberId) {
+        self.expected_takeovers.insert(member);
+    }
+
+    /// Like [`Roster::accept`], but a takeover needs no earlier confirmation.
+    pub fn accept_confirmed(
+        &mut self,
+        statement: &Arc<SignedStatement>,
+    ) -> Result<(), StatementError> {
+        let signer = statement.content.signer;
+        let is_added = statement.content.is_takeover() && self.expected_takeovers.insert(signer);
+        let accepted = self.accept(statement);
+        if is_added {
+            self.expected_takeovers.remove(&signer);
+        }
+        accepted
+    }
+
     /// Applies `statement`. An error changes nothing.
     pub fn accept(&mut self, statement: &Arc<SignedStatement>) -> Result<(), StatementError> {
         match verdict::judge(self, statement)? {
@@ -121,6 +149,9 @@ impl Roster {
         let Some(member) = self.members.get_mut(&content.subject()) else { return };
         self.log.push(statement);
         self.spent += verdict::cost(content);
+        if content.is_takeover() {
+            self.expected_takeovers.remove(&content.signer);
+        }
         let obsolete = if content.profile().is_some() {
             member.profile.replace(statement.id)
         } else {

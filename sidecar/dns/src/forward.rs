@@ -117,6 +117,7 @@ impl DnsForwarder {
         match &result {
             Ok(answer) => {
                 tracing::debug!(upstream = %upstream.address, code = ?answer.code(), "forwarded");
+                self.metrics.upstream_answered();
                 upstream.record_success();
             }
             Err(failure) => {

@@ -13,6 +13,7 @@
 mod cluster_ip;
 mod config;
 mod error;
+mod failure_streak;
 mod forward;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;

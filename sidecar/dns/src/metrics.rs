@@ -1,5 +1,6 @@
 //! DNS server metrics.
 
+use crate::failure_streak::FailureStreak;
 use causeway_runtime::metric_set;
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::RecordType;
@@ -10,7 +11,7 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use std::net::SocketAddr;
 use std::ops::Deref;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 type OneLabelFamily<M> = Family<[(&'static str, &'static str); 1], M>;
 
@@ -83,6 +84,7 @@ struct DnsSeries {
     by_type: [[Counter; TYPES.len()]; SOURCES.len()],
     by_code: [Counter; CODES.len()],
     by_source: [Histogram; SOURCES.len()],
+    failures: FailureStreak,
 }
 
 impl Deref for DnsMetrics {
@@ -110,7 +112,17 @@ impl DnsMetrics {
         });
         let by_code = CODES.map(|code| answers.get_or_create_owned(&[("rcode", code)]));
         let by_source = SOURCES.map(|source| seconds.get_or_create_owned(&[("zone", source)]));
-        Self(Arc::new(DnsSeries { all, by_type, by_code, by_source }))
+        let failures = FailureStreak::default();
+        Self(Arc::new(DnsSeries { all, by_type, by_code, by_source, failures }))
+    }
+
+    /// What was observed, if the upstreams have stopped answering.
+    pub fn upstream_outage(&self) -> Option<String> {
+        self.0.failures.describe(Instant::now())
+    }
+
+    pub(crate) fn upstream_answered(&self) {
+        self.0.failures.reset();
     }
 
     pub(crate) fn count_question(&self, source: AnswerSource, kind: RecordType) {
@@ -130,6 +142,7 @@ impl DnsMetrics {
     pub(crate) fn upstream_failed(&self, upstream: SocketAddr, reason: &'static str) {
         let labels = [("upstream", upstream.to_string()), ("reason", reason.to_owned())];
         self.upstream_failures.get_or_create(&labels).inc();
+        self.0.failures.record(upstream, reason, Instant::now());
     }
 
     pub(crate) fn count_refused(&self, bound: &'static str) {

@@ -7,6 +7,7 @@ use crate::host_ports::{is_listening, listening_tcp_ports};
 use crate::inbound::AppConnector;
 use crate::ingress::HandshakeFailures;
 use causeway_capture::CaptureMode;
+use causeway_dns::DnsMetrics;
 use causeway_model::{ReasonCode, Transport};
 use causeway_transport::GatewayPathStatus;
 use causeway_transport::forward::SOCKET_BUFFER;
@@ -17,8 +18,9 @@ use std::net::SocketAddr;
 use std::time::Instant;
 
 /// The reasons of all problems.
-pub(super) const REASONS: [ReasonCode; 9] = [
+pub(super) const REASONS: [ReasonCode; 10] = [
     ReasonCode::DnsLoop,
+    ReasonCode::DnsUnavailable,
     ReasonCode::SmallSocketBuffers,
     ReasonCode::WrongLocalPort,
     ReasonCode::MtuTooSmall,
@@ -51,6 +53,11 @@ pub(super) fn dns_loop(looping: i64, spec: &CaptureSpec) -> Option<SidecarProble
         );
         problem(ReasonCode::DnsLoop, &text)
     })
+}
+
+/// The DNS upstreams have stopped answering.
+pub(super) fn dns_outage(dns: &DnsMetrics) -> Option<SidecarProblem> {
+    Some(problem(ReasonCode::DnsUnavailable, &dns.upstream_outage()?))
 }
 
 /// The certificate expired before `now`. Times are Unix seconds.

@@ -51,6 +51,9 @@ pub(crate) struct FederationJoinArgs {
     /// The invitation, or - to read it from standard input
     #[arg(value_name = "TOKEN")]
     token: String,
+    /// In a member whose links stay down after a restore: update roots and addresses on both sides
+    #[arg(long, conflicts_with_all = ["existing_exports", "labels", "merge", "refuse", "dry_run"])]
+    reconnect: bool,
     #[command(flatten)]
     entry: FederationEntryArgs,
 }
@@ -62,7 +65,12 @@ impl FederationJoinArgs {
         if let Err(error) = token.parse::<FederationToken>() {
             return Err(CliError::new(error.reason(), error.to_string()).into());
         }
-        self.entry.run(FederationEntryRequest { token: Some(token), ..self.entry.request()? })
+        let (token, reconnect) = (Some(token), self.reconnect);
+        let body = FederationEntryRequest { token, reconnect, ..self.entry.request()? };
+        match reconnect {
+            true => self.entry.enter(&self.entry.query.api()?, &body),
+            false => self.entry.run(body),
+        }
     }
 }
 
@@ -124,8 +132,12 @@ impl FederationEntryArgs {
                 body.previewed = Some(preview.digest);
             }
         }
-        let entered = api.send(&AdminRequest::post(PATH, &body)?.timeout(JOIN_TIMEOUT))?;
-        members::show(&self.query, &wait_for_links(&api, entered))
+        self.enter(&api, &body)
+    }
+
+    fn enter(&self, api: &AdminClient, body: &FederationEntryRequest) -> Result<()> {
+        let entered = api.send(&AdminRequest::post(PATH, body)?.timeout(JOIN_TIMEOUT))?;
+        members::show(&self.query, &wait_for_links(api, entered))
     }
 }
 

@@ -34,7 +34,7 @@ pub(super) fn update(edits: &[LabelEdit]) -> Result<MemberUpdateRequest> {
             LabelEdit::Remove(key) => remove_labels.push(key),
         }
     }
-    Ok(MemberUpdateRequest { labels: combine(&set)?, remove_labels, admitter: None })
+    Ok(MemberUpdateRequest { labels: combine(&set)?, remove_labels, ..Default::default() })
 }
 
 /// Combines the values of a repeated argument.

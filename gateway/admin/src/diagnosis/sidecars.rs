@@ -132,6 +132,9 @@ fn remedy(reason: Reason) -> String {
         Reason::DnsLoop => {
             "set its --dns-upstream to a resolver that does not forward queries to this sidecar"
         }
+        Reason::DnsUnavailable => {
+            "repair that resolver or the network to it, or correct the sidecar's --dns-upstream"
+        }
         Reason::WrongLocalPort => {
             "start the application, or correct the address in the sidecar's --serve (on \
              Kubernetes, the Service's targetPort); `ss -ltnp` on its host lists the open ports"

@@ -38,6 +38,13 @@ pub(super) fn apply(check: &mut CheckResult, cluster: &ClusterName, failure: &Li
             format!("{cluster} answers, but a certificate has expired or is not valid yet"),
             format!("compare the clocks of both sides, and run `causeway diagnose` in {cluster}"),
         ),
+        LinkDialFault::UntrustedRoot => (
+            format!(
+                "{cluster} does not trust this cluster's root: one of the two was restored from \
+                 before a root rotation"
+            ),
+            format!("run `causeway link remove` in {cluster} for this cluster; here, {relink}"),
+        ),
         LinkDialFault::Refused => (
             format!("a gateway answers at the address of {cluster}, but the TLS handshake fails"),
             format!("see the error of the last dial, and run `causeway diagnose` in {cluster}"),
@@ -56,19 +63,4 @@ pub(super) fn apply(check: &mut CheckResult, cluster: &ClusterName, failure: &Li
     };
     check.cause = Some(cause);
     check.fix = Some(fix);
-}
-
-/// Replaces the advice to link again, which does not apply to a link that the federation made.
-pub(super) fn apply_for_member(
-    check: &mut CheckResult,
-    cluster: &ClusterName,
-    failure: &LinkDialFailure,
-) {
-    if matches!(failure.fault, LinkDialFault::ForeignCluster | LinkDialFault::NotLinked) {
-        check.fix = Some(format!(
-            "run `causeway federation list` in {cluster}. If it has left or was rebuilt, run \
-             `causeway federation remove {cluster}` in an admitter. If no member lists this \
-             cluster, it was removed: run `causeway federation leave`"
-        ));
-    }
 }

@@ -83,8 +83,8 @@ pub(crate) fn problems(catalog: &Catalog) -> Vec<MembershipProblem> {
     }
     if !federation.roster.members().any(FederationMember::is_admitter) {
         let cause = "no member is an admitter, so none can be added or removed".to_owned();
-        let fix = "move the clusters to a new federation; until then, `causeway federation refuse` \
-            keeps a member out of this cluster";
+        let fix = "choose a member, and run `causeway federation promote CLUSTER --takeover` in \
+            every member";
         problems.push(MembershipProblem::new(Reason::NoAdmitter, own, cause, fix));
     }
     problems.sort_by(|a, b| (&a.cluster, a.reason).cmp(&(&b.cluster, b.reason)));

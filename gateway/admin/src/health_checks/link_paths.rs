@@ -1,9 +1,10 @@
 //! Checks links to other clusters and the paths to their gateways.
 
-use super::{MAX_LISTED, Reason, dial_advice, tcp_fallback};
+use super::{MAX_LISTED, Reason, dial_advice, member_advice, tcp_fallback};
 use causeway_api::check::{failed, ok, warning};
 use causeway_api::text::{format_rough_duration, join_limited, pluralize};
 use causeway_api::{CheckResult, CheckState, LinkState};
+use causeway_catalog::FederationRecord;
 use causeway_forwarder::PathStatus;
 use causeway_gateway_state::link_health::LinkDialFailure;
 use causeway_links::path_health::{GatewayId, PairConnectivity};
@@ -21,8 +22,8 @@ pub(super) const HEAVY_LOSS_PERCENT: u8 = 10;
 /// The state of a link as observed by this gateway.
 pub(super) struct LinkObservation<'a> {
     pub(super) cluster: &'a ClusterName,
-    /// Whether the federation made the link.
-    pub(super) is_federated: bool,
+    /// The federation, if it made the link.
+    pub(super) federation: Option<&'a FederationRecord>,
     pub(super) state: LinkState,
     /// How long the peer has been unresponsive.
     pub(super) stale_for: Option<Duration>,
@@ -152,8 +153,8 @@ pub(super) fn link(observed: &LinkObservation<'_>, own: ClusterId) -> (Reason, C
         && let Some(failure) = observed.dial_failure
     {
         dial_advice::apply(&mut check, observed.cluster, failure);
-        if observed.is_federated {
-            dial_advice::apply_for_member(&mut check, observed.cluster, failure);
+        if let Some(federation) = observed.federation {
+            member_advice::apply(&mut check, federation, observed.cluster, failure.fault);
         }
     }
     (reason, check)

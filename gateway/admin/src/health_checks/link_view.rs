@@ -68,7 +68,7 @@ pub(super) fn check(state: &GatewayState, now: Instant, found: &mut CheckFinding
         let choice = state.forwarder.path_choice(cluster);
         let observed = LinkObservation {
             cluster: &link.peer.name,
-            is_federated: link.federated,
+            federation: catalog.federation().filter(|_| link.federated),
             state: link_state,
             stale_for,
             policy: link.stale,

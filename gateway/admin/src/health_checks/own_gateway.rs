@@ -1,7 +1,9 @@
 //! Gathers what only this gateway can know about itself. Other gateways ask for the causes.
 
 use super::findings::{CheckFindings, local, set_age};
-use super::{Reason, certificates, company_ca, disk, host, rejected_objects, restores};
+use super::{
+    Reason, certificates, company_ca, disk, host, refused_sidecars, rejected_objects, restores,
+};
 use crate::scope::NamespaceScope;
 use causeway_api::LocationKind;
 use causeway_api::diagnosis::CauseLocation;
@@ -33,6 +35,7 @@ pub(crate) fn check(state: &GatewayState) -> CheckFindings {
     // only the leading controller applies documents
     rejected_objects::check(state, &NamespaceScope::default(), &mut found);
     restores::check_denials(state, &mut found);
+    refused_sidecars::check(state, &mut found);
 
     let paths = state.forwarder.paths().into_iter();
     let routes: Vec<_> =

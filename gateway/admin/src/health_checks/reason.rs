@@ -39,6 +39,9 @@ reasons! {
     LostQuorum = "lost-quorum", Mesh, "has lost its quorum";
     DeadGateway = "dead-gateway", Mesh, "does not respond";
     RegistryUnavailable = "registry-unavailable", Mesh, "accepts no changes";
+    UntrustedRoot = "untrusted-root", Mesh, "has other roots than the sidecars that dial it";
+    MissingSidecars = "missing-sidecars", Mesh, "has no sidecars after a restore";
+    LostService = "lost-service", Mesh, "has lost services in a restore";
     MtuTooSmall = "mtu-too-small", Network, "has a path whose MTU is too small";
     UnreachableGateway = "unreachable-gateway", Network, "is running but cannot be reached";
     OneWayLink = "one-way-link", Network, "loses the packets of one direction";
@@ -67,6 +70,7 @@ reasons! {
     AttestorUnavailable = "attestor-unavailable", Mesh, "cannot fetch the keys of an attestor";
     RevocationLimit = "revocation-limit", Mesh, "is running out of revocations";
     DnsLoop = "dns-loop", Mesh, "forwards DNS queries to itself";
+    DnsUnavailable = "dns-unavailable", Network, "gets no answers from its DNS resolvers";
     LostSidecar = "lost-sidecar", Mesh, "has stopped responding";
     WrongLocalPort = "wrong-local-port", Application,
         "cannot reach its application on the configured port";

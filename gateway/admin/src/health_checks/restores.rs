@@ -6,8 +6,8 @@ use causeway_api::LocationKind;
 use causeway_api::check::warning;
 use causeway_api::text::{format_rough_duration, join_limited};
 use causeway_catalog::{AuditEntry, Catalog, MemberStanding};
+use causeway_gateway_state::GatewayState;
 use causeway_gateway_state::restore::ValidCredentials;
-use causeway_gateway_state::{GatewayState, LinkedCluster};
 use causeway_model::{Revocation, RevokedSubject, TrustDomain};
 use causeway_runtime::clock::unix_now;
 use causeway_wire::link::PreRestoreDenials;
@@ -15,12 +15,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// How long a restore is reported.
-const REPORT_PERIOD: Duration = Duration::from_hours(24);
+pub(super) const REPORT_PERIOD: Duration = Duration::from_hours(24);
 /// Maximum number of commands in one remedy.
 const MAX_COMMANDS: usize = 20;
 
 /// The restore to report, and its age.
-fn recent_restore(catalog: &Catalog) -> Option<(&AuditEntry, Duration)> {
+pub(super) fn recent_restore(catalog: &Catalog) -> Option<(&AuditEntry, Duration)> {
     let restore = catalog.last_restore()?;
     let age = Duration::from_secs(unix_now().saturating_sub(restore.at));
     (age < REPORT_PERIOD).then_some((restore, age))
@@ -63,11 +63,10 @@ pub(super) fn check_denials(state: &GatewayState, found: &mut CheckFindings) {
     let own = &state.replica.node.cluster().trust_domain;
     let mut witnesses = Vec::new();
     let mut commands = BTreeSet::new();
-    for link in catalog.links() {
-        let lost = |linked: &LinkedCluster| repairs(&catalog, own, &linked.pre_restore_denials);
-        let lost = state.links.with_peer(link.peer.id, lost).unwrap_or_default();
+    for (peer, denials) in state.links.pre_restore_denials() {
+        let lost = repairs(&catalog, own, &denials);
         if !lost.is_empty() {
-            witnesses.push(link.peer.name.to_string());
+            witnesses.push(peer.to_string());
             commands.extend(lost);
         }
     }

@@ -1,14 +1,15 @@
 //! The admitter's side of an admission.
 
 use super::profile;
-use super::recording::record_own;
+use super::recording::{commit, record_own, record_received};
 use super::signing::{MemberSigner, is_authentic};
 use crate::LinkError;
+use crate::denials::pre_restore_denials;
 use crate::pairing::wait_for_invite;
 use crate::timeouts::WRITE_TIMEOUT;
 use causeway_catalog::{
-    AdmissionTerms, CommandRefusal, FederationRecord, InviteId, InviteState, Roster, RosterChange,
-    StatementCause, StatementError,
+    AdmissionTerms, CommandRefusal, FederationRecord, InviteId, InviteState, RecordStatements,
+    Roster, RosterChange, StatementCause, StatementError,
 };
 use causeway_gateway_state::{ClusterReplica, GatewayState, refusal};
 use causeway_model::{ClusterLabels, ReasonCode};
@@ -36,7 +37,7 @@ pub(crate) async fn serve(
     // A large roster needs more acknowledgments than an unknown source may send.
     let _admitted = outcome.is_ok().then(|| state.forwarder.admit_control(remote));
     let (reply, code) = match outcome {
-        Ok(roster) => (messages(&roster), CloseCode::Done),
+        Ok(reply) => (reply, CloseCode::Done),
         Err(error) => {
             let reason = error.reason();
             let error = explain(&error);
@@ -118,8 +119,11 @@ async fn verify(
     is_proven().ok_or(LinkError::FederationTokenRefused)
 }
 
-/// Admits the sender, unless it only wants a preview or was admitted in an earlier attempt.
-async fn admit(replica: &ClusterReplica, request: &JoinFederation) -> Result<Roster, LinkError> {
+/// Admits the sender, unless it only wants a preview or was admitted earlier. Returns the reply.
+async fn admit(
+    replica: &ClusterReplica,
+    request: &JoinFederation,
+) -> Result<Vec<LinkMessage>, LinkError> {
     let invite = InviteId(request.token);
     let content = &request.profile.content;
     let cluster = match content.profile() {
@@ -133,12 +137,21 @@ async fn admit(replica: &ClusterReplica, request: &JoinFederation) -> Result<Ros
     if known.is_some_and(|member| member.is_current() && member.invite == Some(invite.0))
         && catalog.invite(invite).is_some_and(|record| record.state != InviteState::Revoked)
     {
-        return Ok(roster.clone());
+        return Ok(messages(roster));
+    }
+    let by = format!("cluster {} with invite {invite}", cluster.name);
+    if let Some(member) = known.filter(|member| member.invite != Some(invite.0) && !request.preview)
+    {
+        catalog.check_member_invitation(invite, &member.cluster.name, unix_now())?;
+        let link = catalog.link(&member.cluster.name).filter(|link| link.peer == member.cluster);
+        let denials = link.map(|link| LinkMessage::from(pre_restore_denials(&catalog, link)));
+        let roster = reconnect(replica, &by, request).await?;
+        return Ok(denials.into_iter().chain(messages(&roster)).collect());
     }
     let terms = catalog.check_member_admission(invite, cluster, unix_now())?;
     let labels = labels(terms, &request.labels)?;
     if request.preview {
-        return Ok(roster.clone());
+        return Ok(messages(roster));
     }
     let signer = MemberSigner::of(replica)?;
     let decide = |change| {
@@ -150,11 +163,23 @@ async fn admit(replica: &ClusterReplica, request: &JoinFederation) -> Result<Ros
     if terms.admitter {
         statements.push(decide(RosterChange::Promote)?);
     }
-    let by = format!("cluster {} with invite {invite}", cluster.name);
     record_own(replica, &by, StatementCause::Invite(invite), statements).await?;
     tracing::info!(cluster = %cluster.name, token = %invite, "admitted a member to the federation");
     let catalog = replica.registry.current().await?;
-    Ok(catalog.require_federation()?.roster.clone())
+    Ok(messages(&catalog.require_federation()?.roster))
+}
+
+/// Takes the profile of a member whose links are down, which uses up the invitation once.
+async fn reconnect(
+    replica: &ClusterReplica,
+    by: &str,
+    request: &JoinFederation,
+) -> Result<Roster, LinkError> {
+    let profile = MemberSigner::of(replica)?.prepare(request.profile.clone());
+    record_received(replica, by, &[profile]).await?;
+    let cause = StatementCause::Invite(InviteId(request.token));
+    commit(replica, by, RecordStatements::new(Vec::new(), cause)).await?;
+    Ok(replica.registry.current().await?.require_federation()?.roster.clone())
 }
 
 /// The invitation's labels, with those that it lets the member choose.

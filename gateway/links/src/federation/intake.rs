@@ -20,6 +20,15 @@ const WRITE_BURST: u32 = 4;
 /// How long a follower waits for the leader, which usually receives the same statements.
 const FOLLOWER_DELAY: Duration = Duration::from_millis(250);
 
+/// Which takeovers to accept.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Takeovers {
+    /// Those that this cluster's operator has confirmed.
+    Confirmed,
+    /// All, because the operator has used the sender's invitation.
+    All,
+}
+
 /// Runs until it is dropped.
 pub(super) async fn run(replica: &ClusterReplica, inbox: &StatementInbox) {
     let mut writes = DebtBucket::new(WRITE_INTERVAL, WRITE_BURST);
@@ -56,7 +65,8 @@ async fn record(
     let mut roster = federation.roster.clone();
     let mut new = Vec::new();
     for (sender, queue) in received {
-        new.extend(select(&mut roster, &signer, sender, &queue.statements).await);
+        let statements = &queue.statements;
+        new.extend(select(&mut roster, &signer, sender, statements, Takeovers::Confirmed).await);
     }
     record_received(replica, "federation", &new).await
 }
@@ -67,6 +77,7 @@ pub(super) async fn select(
     signer: &MemberSigner,
     sender: &ClusterName,
     statements: &[Arc<SignedStatement>],
+    takeovers: Takeovers,
 ) -> Vec<VerifiedStatement> {
     let mut new = Vec::new();
     for statement in statements {
@@ -77,7 +88,11 @@ pub(super) async fn select(
             tracing::warn!(cluster = %sender, "invalid statement from a member; update ignored");
             break;
         }
-        match roster.accept(statement) {
+        let accepted = match takeovers {
+            Takeovers::Confirmed => roster.accept(statement),
+            Takeovers::All => roster.accept_confirmed(statement),
+        };
+        match accepted {
             Ok(()) => new.push(signer.prepare(statement.clone())),
             Err(error) => tracing::debug!(id = ?statement.id, "statement ignored: {error}"),
         }
@@ -119,7 +134,9 @@ mod tests {
         for (statement, expected) in
             [(other.sign(prod).unwrap(), 0), (altered, 0), (genuine.clone(), 1), (genuine, 0)]
         {
-            assert_eq!(select(&mut roster, &other, &sender, &[statement]).await.len(), expected);
+            let new =
+                select(&mut roster, &other, &sender, &[statement], Takeovers::Confirmed).await;
+            assert_eq!(new.len(), expected);
         }
         assert_eq!(roster.member(&own).unwrap().labels.get("env"), Some("prod"));
     }

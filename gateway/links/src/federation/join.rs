@@ -1,8 +1,9 @@
 //! The joining cluster's side of an admission.
 
+use super::intake::{self, Takeovers};
+use super::profile;
 use super::recording::{commit, record_received};
 use super::signing::{MemberSigner, is_authentic};
-use super::{intake, profile};
 use crate::LinkError;
 use crate::pairing::{check_inviter, connect_to_inviter};
 use causeway_catalog::{Catalog, CommandRefusal, EnterFederation, Roster, VerifiedStatement};
@@ -62,6 +63,36 @@ pub async fn join(
     record_received(&state.replica, by, &statements).await.map_err(|error| incomplete(token, error))
 }
 
+/// Exchanges statements with the admitter that made `token`, although the link with it is down.
+/// That updates the roots and addresses on both sides. This cluster keeps its membership.
+pub async fn reconnect(
+    state: &GatewayState,
+    by: &str,
+    token: &FederationToken,
+) -> Result<(), LinkError> {
+    let replica = &state.replica;
+    let catalog = replica.registry.current().await?;
+    let federation = catalog.require_federation()?;
+    let conflict = |cause| Err(CommandRefusal::MembershipConflict { cause }.into());
+    if federation.roster.id() != token.federation {
+        return conflict(format!("the token is for another federation, named {}", token.name));
+    }
+    let labels = ClusterLabels::default();
+    let received = Box::pin(ask(state, &catalog, token, federation.own, labels, false)).await?;
+    let signer = MemberSigner::of(replica)?;
+    let mut roster = federation.roster.clone();
+    let sender = &token.core.cluster;
+    let new = intake::select(&mut roster, &signer, sender, &received, Takeovers::All).await;
+    record_received(replica, by, &new).await?;
+    if roster.member(&federation.own).is_some_and(|own| own.is_current()) {
+        return Ok(());
+    }
+    conflict(format!(
+        "according to {sender}, this cluster is no longer a member; run `causeway federation \
+         join` with a new invitation"
+    ))
+}
+
 fn incomplete(token: &FederationToken, cause: impl std::fmt::Display) -> LinkError {
     LinkError::JoinIncomplete { cluster: token.core.cluster.clone(), cause: cause.to_string() }
 }
@@ -82,44 +113,62 @@ async fn fetch(
     labels: ClusterLabels,
     preview: bool,
 ) -> Result<FetchedRoster, LinkError> {
-    let replica = &state.replica;
-    let core = &token.core;
-    let signer = MemberSigner::of(replica)?;
-    let catalog = replica.registry.current().await?;
+    let signer = MemberSigner::of(&state.replica)?;
+    let catalog = state.replica.registry.current().await?;
     catalog.require_no_federation()?;
-    let cluster = crate::introduction::own(replica)?.cluster;
-    if cluster.name == core.cluster {
-        let cause = format!("the token is from {}, which is this cluster's name", core.cluster);
-        return Err(CommandRefusal::MembershipConflict { cause }.into());
-    }
-    check_inviter(core, &cluster, &catalog)?;
     let own = MemberId { key: signer.key.public, incarnation: incarnation(&catalog, token) };
-    let profile = signer.sign(Statement {
-        federation: token.federation,
-        signer: own,
-        nonce: 0,
-        at: unix_now(),
-        body: StatementBody::Profile(profile::current(replica, &catalog, &signer)),
-    })?;
-    let connection = connect_to_inviter(state, core).await?;
-    let key =
-        exporter(&connection, EXPORTER_LABEL, &[]).map_err(|error| incomplete(token, error))?;
-    let proof = join_proof(&core.verifier(), &key, &profile.id.0);
-    let request = JoinFederation { token: core.id, proof, profile, labels, preview };
-    let reply = timeout(REPLY_TIMEOUT, exchange(&connection, token, request)).await;
-    close(&connection, CloseCode::Done, "");
-    let received = reply.map_err(|_| incomplete(token, "its reply did not arrive in time"))??;
+    let received = ask(state, &catalog, token, own, labels, preview).await?;
     let founding = received
         .first()
         .filter(|statement| statement.id == token.federation && is_authentic(statement));
     let (founding, mut roster) = founding
         .and_then(|founding| Some((founding.clone(), Roster::found(founding)?)))
         .ok_or_else(|| incomplete(token, "its reply is not about the token's federation"))?;
-    let statements = intake::select(&mut roster, &signer, &core.cluster, &received).await;
+    let sender = &token.core.cluster;
+    let statements = intake::select(&mut roster, &signer, sender, &received, Takeovers::All).await;
     Ok(FetchedRoster { own, roster, founding, statements })
 }
 
+/// Sends the profile of the member `own` to the admitter, and returns its unverified statements.
+async fn ask(
+    state: &GatewayState,
+    catalog: &Catalog,
+    token: &FederationToken,
+    own: MemberId,
+    labels: ClusterLabels,
+    preview: bool,
+) -> Result<Vec<Arc<SignedStatement>>, LinkError> {
+    let replica = &state.replica;
+    let core = &token.core;
+    let signer = MemberSigner::of(replica)?;
+    let cluster = crate::introduction::own(replica)?.cluster;
+    if cluster.name == core.cluster {
+        let cause = format!("the token is from {}, which is this cluster's name", core.cluster);
+        return Err(CommandRefusal::MembershipConflict { cause }.into());
+    }
+    // A member's links may be outdated, and the reply replaces them.
+    if catalog.federation().is_none() {
+        check_inviter(core, &cluster, catalog)?;
+    }
+    let profile = signer.sign(Statement {
+        federation: token.federation,
+        signer: own,
+        nonce: 0,
+        at: unix_now(),
+        body: StatementBody::Profile(profile::current(replica, catalog, &signer)),
+    })?;
+    let connection = connect_to_inviter(state, core).await?;
+    let key =
+        exporter(&connection, EXPORTER_LABEL, &[]).map_err(|error| incomplete(token, error))?;
+    let proof = join_proof(&core.verifier(), &key, &profile.id.0);
+    let request = JoinFederation { token: core.id, proof, profile, labels, preview };
+    let reply = timeout(REPLY_TIMEOUT, exchange(state, &connection, token, request)).await;
+    close(&connection, CloseCode::Done, "");
+    reply.map_err(|_| incomplete(token, "its reply did not arrive in time"))?
+}
+
 async fn exchange(
+    state: &GatewayState,
     connection: &Connection,
     token: &FederationToken,
     request: JoinFederation,
@@ -142,6 +191,9 @@ async fn exchange(
                     .map(|statement| statement_len(statement))
                     .sum::<usize>();
                 received.extend(batch.statements);
+            }
+            Some(LinkMessage::PreRestoreDenials(denials)) => {
+                state.links.record_pre_restore_denials(&token.core.cluster, denials);
             }
             Some(LinkMessage::Refused(refusal)) => {
                 let cluster = &token.core.cluster;

@@ -35,7 +35,7 @@ pub(super) async fn record_received(
             pending.split_at(batch_len(pending.iter().map(|prepared| &prepared.statement)));
         let statements = batch.to_vec();
         let cause = StatementCause::Received;
-        commit(replica, by, RecordStatements { statements, cause }).await?;
+        commit(replica, by, RecordStatements::new(statements, cause)).await?;
         pending = rest;
     }
     Ok(())
@@ -54,5 +54,5 @@ pub(super) async fn record_own(
     let signer = MemberSigner::of(replica)?;
     let statements: Vec<_> =
         statements.into_iter().map(|statement| signer.prepare(statement)).collect();
-    commit(replica, by, RecordStatements { statements, cause }).await
+    commit(replica, by, RecordStatements::new(statements, cause)).await
 }

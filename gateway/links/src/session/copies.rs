@@ -5,11 +5,12 @@
 
 use super::LinkedGateway;
 use super::close_reason::LinkCloseReason;
-use causeway_catalog::{Catalog, LinkRecord};
+use crate::denials::pre_restore_denials;
+use causeway_catalog::LinkRecord;
 use causeway_gateway_state::{GatewayState, LinkedCluster};
 use causeway_links::path_health::PairConnectivity;
 use causeway_model::NodeId;
-use causeway_wire::link::{Facts, MAX_REFUSED, PreRestoreDenials};
+use causeway_wire::link::{Facts, PreRestoreDenials};
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
@@ -20,8 +21,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// A gateway responds if its last heartbeat is younger. On an idle link, they are 1.5 s apart.
 const RESPONSE_AGE: Duration = Duration::from_millis(2500);
 
-/// Waits until `peer` may have a session. If it replaces the known gateways, returns what those had
-/// denied.
+/// Waits until `peer` may have a session. If it may replace the known gateways, returns what those
+/// had denied.
 ///
 /// # Errors
 /// It belongs to a second copy, while the first one responds.
@@ -36,10 +37,16 @@ pub(super) async fn admit(
         let Some(link) = catalog.link_by_id(peer.cluster.id) else { return Ok(None) };
         let now = Instant::now();
         let status = state.links.with_peer(peer.cluster.id, |linked| {
-            (is_known(link, linked, peer.node), known_gateway_responds(link, linked, now))
+            let is_announced = linked.announced_gateways.contains(&peer.node);
+            (is_announced, known_gateway_responds(link, linked, now))
         });
         let Some((false, is_first_alive)) = status else { return Ok(None) };
         let denials = denials.get_or_insert_with(|| pre_restore_denials(&catalog, link));
+        if link.gateways.contains_key(&peer.node) {
+            // A member's profile can introduce the gateway of a restore, and keeps revocations.
+            let has_any = link.federated && *denials != PreRestoreDenials::default();
+            return Ok(has_any.then(|| std::mem::take(denials)));
+        }
         match (now >= deadline, is_first_alive) {
             (true, true) => return Err(LinkCloseReason::SecondCopy),
             (true, false) => return Ok(Some(std::mem::take(denials))),
@@ -69,15 +76,4 @@ fn known_gateway_responds(link: &LinkRecord, linked: &LinkedCluster, now: Instan
     let reported = up.flat_map(|(one, other, _)| [one, other]);
     let reported = reported.filter(|gateway| gateway.cluster == link.peer.id);
     connected.chain(reported.map(|gateway| gateway.node)).any(|node| is_known(link, linked, node))
-}
-
-fn pre_restore_denials(catalog: &Catalog, link: &LinkRecord) -> PreRestoreDenials {
-    let roster = catalog.federation().map(|federation| &federation.roster);
-    let profile =
-        roster.zip(link.member).and_then(|(roster, id)| roster.profile(roster.member(&id)?));
-    let refused = profile.into_iter().flat_map(|profile| &profile.refuses);
-    PreRestoreDenials {
-        revoked: link.revoked.clone(),
-        refused: refused.take(MAX_REFUSED).copied().collect(),
-    }
 }

@@ -94,7 +94,7 @@ impl<'h> IncomingHandler<'h> {
                 registry_updates::record_confirmation(self.state, self.peer, revision);
             }
             LinkMessage::PreRestoreDenials(denials) => {
-                self.with_peer(|linked| linked.pre_restore_denials = denials);
+                self.state.links.record_pre_restore_denials(&self.peer.cluster.name, denials);
             }
             LinkMessage::Heartbeat(heartbeat) => self.handle_heartbeat(now, &heartbeat),
             LinkMessage::PairReports(reports) => {

@@ -19,6 +19,7 @@ pub(super) struct StatementExchange<'h> {
     gossip: StatementGossip,
     /// The peer's ID and this cluster's. On a pairwise link, they can change.
     members: Option<(MemberId, MemberId)>,
+    expected_takeovers: usize,
 }
 
 impl<'h> StatementExchange<'h> {
@@ -29,6 +30,7 @@ impl<'h> StatementExchange<'h> {
             catalog: state.replica.registry.watch(),
             gossip: StatementGossip::default(),
             members: None,
+            expected_takeovers: 0,
         };
         exchange.update_members(&state.replica.catalog());
         exchange
@@ -59,6 +61,11 @@ impl<'h> StatementExchange<'h> {
         let federation = catalog.last_federation()?;
         if !self.update_members(&catalog) {
             return self.finish();
+        }
+        let expected = federation.roster.expected_takeovers().len();
+        if std::mem::replace(&mut self.expected_takeovers, expected) != expected {
+            // The new admitter's statements may have been ignored so far.
+            self.gossip.restart();
         }
         self.gossip.poll_message(&federation.roster)
     }

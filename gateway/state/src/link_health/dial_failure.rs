@@ -18,6 +18,8 @@ pub enum LinkDialFault {
     CertificateTime,
     /// The responder's certificate is from no root of the linked cluster.
     ForeignCluster,
+    /// The peer knows this cluster, but not the root of its certificate.
+    UntrustedRoot,
     /// One side refuses the other for another reason.
     Refused,
     /// The gateway has no address that resolves.
@@ -45,6 +47,7 @@ impl From<TlsRefusal> for LinkDialFault {
             ByPeer(UnknownTrustDomain) => Self::NotLinked,
             ByPeer(CertificateTime) | Local(CertificateTime) => Self::CertificateTime,
             Local(UnknownTrustDomain | BadSignature) => Self::ForeignCluster,
+            ByPeer(BadSignature) => Self::UntrustedRoot,
             ByPeer(_) | Local(_) => Self::Refused,
         }
     }

@@ -12,7 +12,7 @@ use causeway_links::{
     EndpointCache, Exporter, ImportChange, ImportRules, PeerImports, RefusedOffer,
 };
 use causeway_model::{
-    ClusterId, Epoch, EvacuatedShare, EvacuatedShares, NodeId, Revision, ServiceName,
+    ClusterId, ClusterName, Epoch, EvacuatedShare, EvacuatedShares, NodeId, Revision, ServiceName,
 };
 use causeway_wire::evacuation::{PeerLimits, ServiceLimits};
 use causeway_wire::link::{Descriptions, PreRestoreDenials, UseServices};
@@ -29,6 +29,8 @@ const FACTS_WRITE_INTERVAL: Duration = Duration::from_secs(5);
 const FACTS_WRITE_BURST: u32 = 8;
 /// Maximum number of refused offers kept per linked cluster, for display.
 const MAX_REFUSED: usize = 20;
+/// Maximum number of clusters whose reports about a restore are kept. They mostly agree.
+const MAX_DENIAL_REPORTS: usize = 32;
 /// How long sidecars may take to reconnect after a gateway restart. The rows of a dead gateway are
 /// kept equally long.
 const SIDECAR_RECONNECT_GRACE: Duration = Duration::from_secs(5);
@@ -41,6 +43,8 @@ pub struct LinkTable {
     changes: Arc<ChangeFeed>,
     peers: Mutex<LinkedClusterMap>,
     descriptions: Mutex<DescriptionStore>,
+    /// By the cluster that has reported them. They outlast the link.
+    pre_restore_denials: Mutex<BTreeMap<ClusterName, Arc<PreRestoreDenials>>>,
     /// What this gateway's sidecars need from them.
     pub demand: Arc<RemoteDemand>,
     /// Link health reports for the other gateways of this cluster.
@@ -54,12 +58,29 @@ impl LinkTable {
         Self {
             peers: Mutex::default(),
             descriptions: Mutex::default(),
+            pre_restore_denials: Mutex::default(),
             demand: Arc::new(RemoteDemand::new(changes.clone())),
             pair_reports: PairReportBus::default(),
             statements: StatementInbox::default(),
             replica,
             changes,
         }
+    }
+
+    /// Keeps what `peer` says that this cluster had denied before a restore. Only its first report
+    /// counts, because later ones repeat what the restored registry has announced.
+    pub fn record_pre_restore_denials(&self, peer: &ClusterName, denials: PreRestoreDenials) {
+        let is_restored = self.replica.catalog().last_restore().is_some();
+        let mut all = self.pre_restore_denials.lock();
+        if is_restored && denials != PreRestoreDenials::default() && all.len() < MAX_DENIAL_REPORTS
+        {
+            all.entry(peer.clone()).or_insert_with(|| Arc::new(denials));
+        }
+    }
+
+    /// The reports that [`Self::record_pre_restore_denials`] has kept.
+    pub fn pre_restore_denials(&self) -> BTreeMap<ClusterName, Arc<PreRestoreDenials>> {
+        self.pre_restore_denials.lock().clone()
     }
 
     /// Locks all linked clusters for reading.
@@ -223,7 +244,6 @@ impl LinkTable {
             exporter: Exporter::new(Epoch(self.replica.node.incarnation())),
             sessions: BTreeMap::new(),
             announced_gateways: BTreeSet::new(),
-            pre_restore_denials: PreRestoreDenials::default(),
             linked_at_startup,
             evacuated: EvacuatedShares::default(),
             evacuated_version: None,
@@ -265,8 +285,6 @@ pub struct LinkedCluster {
     pub sessions: BTreeMap<NodeId, usize>,
     /// Its gateways according to the latest facts, which the registry may not have yet.
     pub announced_gateways: BTreeSet<NodeId>,
-    /// What it says that this cluster had denied before a restore.
-    pub pre_restore_denials: PreRestoreDenials,
     /// Whether the link existed when this process started.
     linked_at_startup: bool,
     /// The gateway that sent the latest hello, and how many seconds its clock was ahead.

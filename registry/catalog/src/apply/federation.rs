@@ -10,7 +10,7 @@ use crate::{
     VerifiedStatement,
 };
 use causeway_model::federation::{MAX_MEMBERS, MemberDecision, Statement, StatementBody};
-use causeway_model::{ClusterFacts, ClusterLabels};
+use causeway_model::{ClusterFacts, ClusterLabels, ClusterName};
 use std::sync::Arc;
 
 impl From<StatementError> for CommandRefusal {
@@ -51,6 +51,19 @@ impl Catalog {
         own.map(|_| federation).ok_or(CommandRefusal::NotAdmitter)
     }
 
+    /// Checks that the invitation `id` is valid for `cluster` at `at`, in Unix seconds.
+    pub fn check_member_invitation(
+        &self,
+        id: InviteId,
+        cluster: &ClusterName,
+        at: u64,
+    ) -> Result<&AdmissionTerms, CommandRefusal> {
+        self.require_admitter()?;
+        let invite = self.invites.get(&id).ok_or(CommandRefusal::InviteUnknown { id })?;
+        let terms = invite.federation.as_ref().ok_or(CommandRefusal::InviteUnknown { id })?;
+        invite.check_for(cluster, at).map(|()| terms)
+    }
+
     /// Checks that `cluster` can join with the invitation `id` at `at`, in Unix seconds.
     pub fn check_member_admission(
         &self,
@@ -58,10 +71,8 @@ impl Catalog {
         cluster: &ClusterFacts,
         at: u64,
     ) -> Result<&AdmissionTerms, CommandRefusal> {
+        let terms = self.check_member_invitation(id, &cluster.name, at)?;
         let roster = &self.require_admitter()?.roster;
-        let invite = self.invites.get(&id).ok_or(CommandRefusal::InviteUnknown { id })?;
-        let terms = invite.federation.as_ref().ok_or(CommandRefusal::InviteUnknown { id })?;
-        invite.check_for(&cluster.name, at)?;
         for other in roster.members().map(|member| &member.cluster) {
             let taken = if other.name == cluster.name {
                 format!("name {}", other.name)
@@ -129,6 +140,12 @@ impl Catalog {
         self.require_facts()?;
         let mut federation = self.last_federation().ok_or(CommandRefusal::NoFederation)?.clone();
         let mut audit = Vec::new();
+        for id in c.takeovers.iter().filter(|_| c.statements.is_empty()) {
+            let member = federation.roster.member(id).ok_or(StatementError::NotMember)?;
+            let subject = format!("{} by a confirmed takeover", member.cluster.name);
+            audit.push((CommandName::PromoteMember.as_str(), subject));
+            federation.roster.expect_takeover(*id);
+        }
         for VerifiedStatement { statement, link_key } in &c.statements {
             let content = &statement.content;
             if let StatementCause::Invite(id) = c.cause
@@ -140,7 +157,11 @@ impl Catalog {
                 check_labels_version(&federation.roster, content)?;
             }
             let was_member = federation.is_member();
-            match federation.roster.accept(statement) {
+            let accepted = match c.takeovers.contains(&content.signer) {
+                true => federation.roster.accept_confirmed(statement),
+                false => federation.roster.accept(statement),
+            };
+            match accepted {
                 Ok(()) => {}
                 Err(_) if c.cause == StatementCause::Received => continue,
                 Err(error) => return Err(error.into()),

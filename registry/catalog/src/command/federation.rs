@@ -3,7 +3,7 @@
 use super::link::{CreateInvite, MergeRule};
 use crate::{InviteId, LinkKey};
 use causeway_model::federation::{MemberId, SignedStatement};
-use causeway_model::{ClusterLabels, ClusterName};
+use causeway_model::{ClusterLabels, ClusterName, Since};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,6 +26,19 @@ pub struct RecordStatements {
     pub statements: Vec<VerifiedStatement>,
     /// Why they are recorded.
     pub cause: StatementCause,
+    /// The members whose takeover is confirmed: that in `statements`, or without any, their next.
+    #[serde(with = "Since::<5>")]
+    pub takeovers: BTreeSet<MemberId>,
+}
+
+impl RecordStatements {
+    /// Records `statements`, and confirms the takeovers among them.
+    pub fn new(statements: Vec<VerifiedStatement>, cause: StatementCause) -> Self {
+        let contents = statements.iter().map(|verified| &verified.statement.content);
+        let takeovers = contents.filter(|content| content.is_takeover());
+        let takeovers = takeovers.map(|content| content.signer).collect();
+        Self { statements, cause, takeovers }
+    }
 }
 
 /// A statement whose ID and signature the proposer has verified.

@@ -40,6 +40,12 @@ impl Roster {
         self.draft(signer, at, StatementBody::Leave { keeps: self.decisions_of(signer) })
     }
 
+    /// The statement with which `signer` makes itself an admitter.
+    pub fn draft_takeover(&self, signer: MemberId, at: u64) -> Statement {
+        let (authority, decision) = (StatementId::default(), MemberDecision::Promote);
+        self.draft(signer, at, StatementBody::Decide { authority, member: signer, decision })
+    }
+
     /// The statement with which `signer` applies `change` to `member`.
     pub fn draft_change(
         &self,

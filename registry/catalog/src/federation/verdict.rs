@@ -65,7 +65,9 @@ pub(super) fn judge(
             let grant = roster.log.get(authority).map(|grant| &grant.content);
             let is_granted =
                 grant.is_some_and(|grant| grant.is_grant() && grant.subject() == signer.id);
-            require(is_granted, StatementError::NotAdmitter)?;
+            let is_confirmed =
+                content.is_takeover() && roster.expected_takeovers.contains(&signer.id);
+            require(is_granted || is_confirmed, StatementError::NotAdmitter)?;
             check_subject(roster, content)?;
             judge_decision(roster, signer, statement)?
         }

@@ -20,7 +20,7 @@ fn record(cause: StatementCause, statements: Vec<Statement>) -> RecordStatements
         let link_key = content.profile().map(|profile| LinkKey(profile.exchange_key));
         VerifiedStatement { statement: signed(content), link_key }
     };
-    RecordStatements { statements: statements.into_iter().map(verified).collect(), cause }
+    RecordStatements::new(statements.into_iter().map(verified).collect(), cause)
 }
 
 fn decide(r: &mut Replica, member: MemberId, change: RosterChange) -> Vec<CatalogEvent> {

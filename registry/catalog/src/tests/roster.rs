@@ -137,6 +137,26 @@ fn a_removed_founder_cannot_annul_its_admissions_by_leaving() {
 }
 
 #[test]
+fn a_takeover_counts_only_where_it_is_confirmed_and_only_once() {
+    let mut successor = three();
+    let takeover = signed(successor.draft_takeover(id(3), NOW));
+    successor.accept_confirmed(&takeover).unwrap();
+    decide(&mut successor, 3, 1, RosterChange::Remove);
+    let mut other = three();
+    other.expect_takeover(id(2));
+    exchange(&mut other, &mut successor);
+    assert_eq!(members(&other), [1, 2, 3]);
+    assert!(!other.member(&id(3)).unwrap().is_admitter());
+
+    other.expect_takeover(id(3));
+    exchange(&mut other, &mut successor);
+    assert_eq!(members(&other), [2, 3]);
+    decide(&mut other, 2, 3, RosterChange::Demote);
+    let again = signed(other.draft_takeover(id(3), NOW));
+    assert_eq!(other.accept(&again), Err(StatementError::NotAdmitter));
+}
+
+#[test]
 fn a_full_roster_still_removes_members() {
     let mut roster = three();
     let large = |roster: &Roster, count| {

@@ -24,7 +24,7 @@ pub(crate) fn commands() -> Vec<(&'static str, Command)> {
     let named = [
         ("enter-federation", EnterFederation { own, founding, refused }.into()),
         ("invite-members", InviteMembers { invite, terms }.into()),
-        ("record-statements", RecordStatements { statements, cause }.into()),
+        ("record-statements", RecordStatements::new(statements, cause).into()),
         ("refuse-member", RefuseMember { cluster: parsed("lhr"), refused: true }.into()),
         ("set-federation-merge", SetFederationMerge { merge_namespaces: MergeRule::All }.into()),
     ];

@@ -36,6 +36,7 @@ mod defaults;
 mod descriptions;
 mod diagnosis;
 mod dig;
+mod disasters;
 mod dns_memory;
 mod dns_names;
 mod docs;

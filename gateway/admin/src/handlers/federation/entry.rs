@@ -124,6 +124,12 @@ pub(crate) async fn enter(
     JsonBody(request): JsonBody<FederationEntryRequest>,
 ) -> Result<Json<FederationInfo>, ApiError> {
     let entry = parse(&request, &state.replica.node.cluster().name)?;
+    if request.reconnect {
+        let missing = || ApiError::invalid("token", "reconnect needs an admitter's invitation");
+        let token = entry.token.ok_or_else(missing)?;
+        Box::pin(membership::reconnect(&state, &actor.name, &token)).await?;
+        return Ok(respond(&state, None));
+    }
     if let Some(previewed) = &request.previewed {
         let catalog = state.replica.registry.current().await?;
         if *previewed != digest(&catalog) {

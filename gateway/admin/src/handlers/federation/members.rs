@@ -50,6 +50,10 @@ pub(crate) async fn update(
     let cluster: ClusterName = parse_field("cluster", &cluster)?;
     let catalog = state.replica.registry.current().await?;
     let member = require_member(&catalog, &cluster)?;
+    if request.takeover {
+        actor.rollback.check_format(causeway_model::format::LATEST)?;
+        membership::confirm_takeover(&state, &actor.name, &cluster).await?;
+    }
     if !request.labels.is_empty() || !request.remove_labels.is_empty() {
         let change = RosterChange::Relabel(edited_labels(&member.labels, &request)?);
         membership::change_member(&state, &catalog, &actor.name, &cluster, change).await?;

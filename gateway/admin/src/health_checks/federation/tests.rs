@@ -75,7 +75,7 @@ fn roster(catalog: &Catalog) -> &Roster {
 
 fn record(catalog: &mut Catalog, content: Statement) {
     let verified = VerifiedStatement { statement: signed(content), link_key: Some([3; 32].into()) };
-    apply(catalog, RecordStatements { statements: vec![verified], cause: StatementCause::Local });
+    apply(catalog, RecordStatements::new(vec![verified], StatementCause::Local));
 }
 
 fn decide(catalog: &mut Catalog, member: u8, at: u64, change: RosterChange) {

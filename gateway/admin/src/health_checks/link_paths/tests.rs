@@ -47,7 +47,7 @@ fn check_with_pairs(
     let paths = paths.each_ref();
     let mut observed = LinkObservation {
         cluster: &cluster,
-        is_federated: false,
+        federation: None,
         state: LinkState::Up,
         stale_for: None,
         policy: StalePolicy::ServeLast,
@@ -247,7 +247,8 @@ fn the_last_dial_explains_a_link_only_while_it_is_broken() {
     for (fault, cause) in [
         (LinkDialFault::from(TlsRefusal::Local(TlsRefusalCause::BadSignature)), "another cluster"),
         (TlsRefusal::ByPeer(TlsRefusalCause::UnknownTrustDomain).into(), "has no link"),
-        (TlsRefusal::ByPeer(TlsRefusalCause::BadSignature).into(), "handshake fails"),
+        (TlsRefusal::ByPeer(TlsRefusalCause::BadSignature).into(), "does not trust"),
+        (TlsRefusal::ByPeer(TlsRefusalCause::Other).into(), "handshake fails"),
         (TlsRefusal::Local(TlsRefusalCause::CertificateTime).into(), "has expired"),
         (LinkDialFault::Unresolved, "does not resolve"),
         (LinkDialFault::Unknown, "no response"),

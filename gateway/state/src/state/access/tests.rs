@@ -106,7 +106,7 @@ fn federated(size: u32) -> Catalog {
         let founding = signed(StatementId::default(), 0, found);
         let statements = (1..size).flat_map(|n| admission(founding.id, n)).collect();
         apply(&mut catalog, EnterFederation { own: member(0), founding, refused: [].into() });
-        apply(&mut catalog, RecordStatements { statements, cause: StatementCause::Local });
+        apply(&mut catalog, RecordStatements::new(statements, StatementCause::Local));
     }
     catalog
 }

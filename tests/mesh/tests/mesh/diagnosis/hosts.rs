@@ -130,6 +130,22 @@ fn a_dns_loop_is_named() {
     wait_cause(&mesh, "iad", &format!("dns-loop sidecar {id} iad"));
 }
 
+#[test]
+fn a_silent_dns_resolver_is_named() {
+    let mesh = Mesh::new("diagnose-resolver");
+    let iad = mesh.cluster("iad").start();
+    let own = (loopback(), 5353).into();
+    let resolver = UdpSocket::bind((loopback(), 0)).unwrap();
+    let start = || mesh.sidecar(&iad, "web").names(own, resolver.local_addr().unwrap()).start();
+    let (_web, id) = workload(&mesh, "iad", start);
+    let client = UdpSocket::bind((loopback(), 0)).unwrap();
+    for name in *b"abc" {
+        let query = [b"\0\x01\x01\0\0\x01\0\0\0\0\0\0\x01", &[name][..], b"\x04test\0\0\x01\0\x01"];
+        client.send_to(&query.concat(), own).unwrap();
+    }
+    wait_cause(&mesh, "iad", &format!("dns-unavailable sidecar {id} iad"));
+}
+
 fn own_release() -> String {
     let printed = Command::new(binary()).arg("--version").output().unwrap().stdout;
     String::from_utf8(printed).unwrap().trim().strip_prefix("causeway ").unwrap().to_owned()

@@ -98,7 +98,7 @@ impl Site {
         }));
         let cause = if from == self.id { StatementCause::Local } else { StatementCause::Received };
         if !statements.is_empty() {
-            self.apply(RecordStatements { statements, cause });
+            self.apply(RecordStatements::new(statements, cause));
         }
     }
 
