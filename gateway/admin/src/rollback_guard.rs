@@ -13,6 +13,8 @@ use causeway_store::required_format;
 
 /// The format version of release 0.2.0, which has added federations, CA chains and new seal keys.
 pub(crate) const FORMAT_OF_0_2: u16 = 4;
+/// The format version of release 0.3.0, which has added takeovers in a federation.
+pub(crate) const FORMAT_OF_0_3: u16 = 5;
 
 /// The newest format version that a request may write. By default it may write any.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -165,10 +165,11 @@ pub(crate) async fn connect_to_inviter(
     let tls = client_config(rule, state.replica.node.bundles(), None, alpn::LINK)?;
     // While a link is broken, either side may send the other's packets through a tunnel that the
     // other does not recognize. That does not affect a socket of its own.
-    let is_linked = state.replica.catalog().link_by_id(core.cluster_id).is_some();
+    let is_reconnect =
+        state.replica.catalog().link_by_id(core.cluster_id).is_some_and(|link| link.federated);
     let connect = |addr: SocketAddr| {
         let (cluster, tls) = (core.cluster_id, tls.clone());
-        if !is_linked || transit_cluster(addr).is_some() {
+        if !is_reconnect || transit_cluster(addr).is_some() {
             return state.endpoint.connect(addr, cluster, NodeId::ANY, tls, SERVER_NAME);
         }
         let any = if addr.is_ipv4() {

@@ -122,8 +122,8 @@ fn require_other_admitter(catalog: &Catalog) -> Result<(), ApiError> {
     if admitters.map(|member| member.id).eq([federation.own])
         && federation.roster.members().count() > 1
     {
-        let message = "this cluster is the only admitter, and without one no member can ever be \
-            added or removed: first run `causeway federation promote CLUSTER`, or use `causeway \
+        let message = "this cluster is the only admitter, and without one no member can be added \
+            or removed: first run `causeway federation promote CLUSTER`, or use `causeway \
             federation leave --force`";
         return Err(ApiError::from_reason(ReasonCode::LastAdmitter, message));
     }

@@ -38,6 +38,10 @@ pub(super) fn apply(
                  federation join -` in {name}",
                 takeover.map(|step| format!("{step}, ")).unwrap_or_default()
             ));
+            sentences.push(
+                "If no member lists this cluster, it was removed: run `causeway federation leave`"
+                    .to_owned(),
+            );
             sentences.push(format!("Otherwise, run {reconnect}"));
         }
         LinkDialFault::Unknown | LinkDialFault::Unresolved => {

@@ -6,6 +6,8 @@ mod site;
 mod steps;
 
 use crate::changes::seeded;
+use crate::incarnations::destroy;
+use causeway_test_mesh::{SOON, wait_until};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use site::Fleet;
@@ -37,6 +39,25 @@ fn a_restore_loses_a_service_a_root_and_revocations() {
 #[test]
 fn the_only_admitter_is_rebuilt_and_a_member_is_restored_from_before_that() {
     run("lost-admitter", [(StepKind::Rebuild, IAD), (RESTORE, PHX), (StepKind::Rejoin, LHR)]);
+}
+
+#[test]
+fn a_member_follows_a_takeover_only_once_it_confirms_it() {
+    let mut fleet = Fleet::start("takeover");
+    let takeover = "federation promote lhr --takeover";
+    fleet.run(LHR, takeover).refused(&["admitter iad is available"]);
+    destroy(&mut fleet.sites[IAD].cluster);
+    wait_until(SOON, "lhr takes over", || fleet.run(LHR, takeover).code == Some(0));
+    fleet.run(LHR, "federation remove iad").ok();
+    // Its next export arrives after these statements.
+    fleet.add_service(LHR);
+    fleet.mesh.wait_offer("phx", "lhr1.shop", "lhr", 1);
+    assert_eq!(fleet.member(PHX, LHR)["admitter"], false);
+    assert!(!fleet.member(PHX, IAD).is_null());
+
+    wait_until(SOON, "phx confirms", || fleet.run(PHX, takeover).code == Some(0));
+    wait_until(SOON, "phx applies the removal", || fleet.member(PHX, IAD).is_null());
+    assert_eq!(fleet.member(PHX, LHR)["admitter"], true);
 }
 
 /// `HISTORIES` sets their number, and `HISTORY` repeats the one with that seed.

@@ -231,7 +231,7 @@ fn assert_link_is_the_cause(shop: &ShopMesh, reason: &str, healthy: &str) {
         let mut causes = diagnosis["causes"].as_array().unwrap().clone();
         causes.retain(|cause| cause["severity"] == "critical");
         let detail = causes.first()?["detail"].as_str()?;
-        detail.ends_with("calls to payments.shop fail").then(|| causes.clone())
+        detail.contains("calls to payments.shop fail").then(|| causes.clone())
     });
     assert!(critical.len() == 1 && critical[0]["reason"] == reason, "{critical:#?}");
     let stat = shop.run("stat").stdout;

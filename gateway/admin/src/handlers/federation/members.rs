@@ -6,6 +6,7 @@ use crate::extract::{AuditActor, JsonBody, PathParam, parse_field, parse_optiona
 use crate::handlers::links::DEFAULT_INVITE_TTL_SECS;
 use crate::join_tokens::MAX_TTL_SECS;
 use crate::name_check::federation::closest_member;
+use crate::rollback_guard::FORMAT_OF_0_3;
 use axum::Json;
 use axum::extract::State;
 use causeway_api::{CreatedToken, FederationInfo, MemberInviteRequest, MemberUpdateRequest};
@@ -51,7 +52,7 @@ pub(crate) async fn update(
     let catalog = state.replica.registry.current().await?;
     let member = require_member(&catalog, &cluster)?;
     if request.takeover {
-        actor.rollback.check_format(causeway_model::format::LATEST)?;
+        actor.rollback.check_format(FORMAT_OF_0_3)?;
         membership::confirm_takeover(&state, &actor.name, &cluster).await?;
     }
     if !request.labels.is_empty() || !request.remove_labels.is_empty() {
