@@ -41,12 +41,14 @@ pub(super) async fn admit(
             (is_announced, known_gateway_responds(link, linked, now))
         });
         let Some((false, is_first_alive)) = status else { return Ok(None) };
-        let denials = denials.get_or_insert_with(|| pre_restore_denials(&catalog, link));
         if link.gateways.contains_key(&peer.node) {
-            // A member's profile can introduce the gateway of a restore, and keeps revocations.
-            let has_any = link.federated && *denials != PreRestoreDenials::default();
-            return Ok(has_any.then(|| std::mem::take(denials)));
+            // A member's profile can introduce the gateway of a restore. That keeps the earlier
+            // revocations, but replaces the refusals.
+            let kept = || PreRestoreDenials { revoked: link.revoked.clone(), refused: Vec::new() };
+            let denials = denials.unwrap_or_else(kept);
+            return Ok((link.federated && denials != Default::default()).then_some(denials));
         }
+        let denials = denials.get_or_insert_with(|| pre_restore_denials(&catalog, link));
         match (now >= deadline, is_first_alive) {
             (true, true) => return Err(LinkCloseReason::SecondCopy),
             (true, false) => return Ok(Some(std::mem::take(denials))),

@@ -66,12 +66,27 @@ fn follow(fleet: &mut Fleet, site: usize, reason: &str, remedy: &str) {
             fleet.run(site, &format!("apply -f {}", fleet.documents(site, kind).display())).ok();
         }
     }
+    if remedy.contains("`causeway federation join` with a new invitation") {
+        join_again(fleet, site);
+    }
     if !matches!(reason, "link-down" | "unlinked-member" | "lost-denial" | "lost-service") {
         return;
     }
     let mut sentences = remedy.split(". ").filter(|sentence| sentence.contains("run `"));
     if let Some(sentence) = sentences.find(|sentence| applies(fleet, site, sentence)) {
         run_commands(fleet, site, sentence);
+    }
+}
+
+/// If the others still list an earlier membership, the error says to remove that first.
+fn join_again(fleet: &Fleet, site: usize) {
+    let Some(admitter) = fleet.admitter(site) else { return };
+    let token = fleet.run(admitter, "federation invite").ok();
+    let join = || fleet.run(site, &format!("federation join {token} --existing-exports share"));
+    let remove = format!("federation remove {}", NAMES[site]);
+    if join().stderr.contains(&remove) {
+        fleet.run(admitter, &remove).ok();
+        join();
     }
 }
 
