@@ -105,7 +105,8 @@ impl Args {
                 let names = |part: &[(&str, _)]| {
                     output::list(&Vec::from_iter(part.iter().map(|(name, _)| name.to_string())))
                 };
-                let (done, rest) = (names(&clusters[..index]), names(&clusters[index + 1..]));
+                let done = names(&clusters[..index]);
+                let rest = names(&clusters[index + 1..]);
                 add_cause(
                     error,
                     format!("stopped at {context}; applied: {done}; not tried: {rest}"),

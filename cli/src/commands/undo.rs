@@ -82,7 +82,9 @@ impl Args {
 fn earlier_objects(changes: &[DocumentChange]) -> Result<String> {
     let mut objects = Vec::new();
     for DocumentChange { kind, name, before, .. } in changes {
-        if let Some(spec) = before.as_ref().filter(|_| kind != "Service") {
+        if kind != "Service"
+            && let Some(spec) = before
+        {
             objects
                 .push(output::to_yaml(&to_object(kind, name, spec)).context("cannot write YAML")?);
         }

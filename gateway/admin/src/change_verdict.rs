@@ -238,7 +238,10 @@ impl CallBaseline {
             calls.saturating_mul(MIN_MISSING_CALLS) <= expected(group)
                 && expected(group) >= MIN_MISSING_CALLS
         };
-        let group = self.steady.iter().find(has_stopped).filter(|_| seconds >= STEADY_SECS)?;
+        if seconds < STEADY_SECS {
+            return None;
+        }
+        let group = self.steady.iter().find(has_stopped)?;
         Some((group, format!("stopped: about {} were due in {seconds} s", expected(group))))
     }
 }

@@ -168,7 +168,8 @@ pub(crate) async fn connect_to_inviter(
     let is_reconnect =
         state.replica.catalog().link_by_id(core.cluster_id).is_some_and(|link| link.federated);
     let connect = |addr: SocketAddr| {
-        let (cluster, tls) = (core.cluster_id, tls.clone());
+        let cluster = core.cluster_id;
+        let tls = tls.clone();
         if !is_reconnect || transit_cluster(addr).is_some() {
             return state.endpoint.connect(addr, cluster, NodeId::ANY, tls, SERVER_NAME);
         }

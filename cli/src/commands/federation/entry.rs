@@ -65,8 +65,9 @@ impl FederationJoinArgs {
         if let Err(error) = token.parse::<FederationToken>() {
             return Err(CliError::new(error.reason(), error.to_string()).into());
         }
-        let (token, reconnect) = (Some(token), self.reconnect);
-        let body = FederationEntryRequest { token, reconnect, ..self.entry.request()? };
+        let reconnect = self.reconnect;
+        let body =
+            FederationEntryRequest { token: Some(token), reconnect, ..self.entry.request()? };
         match reconnect {
             true => self.entry.enter(&self.entry.query.api()?, &body),
             false => self.entry.run(body),

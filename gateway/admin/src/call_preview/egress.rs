@@ -35,7 +35,7 @@ pub(super) fn examine(
         examined += hosts.len();
         for (host, entry) in hosts {
             let was_refused = entry.counts.refused >= entry.counts.connections;
-            if let Some(effect) = effect(&after, &host).filter(|_| !was_refused) {
+            if !was_refused && let Some(effect) = effect(&after, &host) {
                 let count = pluralize(entry.counts.connections, "connection");
                 let calls = format!("{count} to {}:{}", host.host, host.port);
                 preview.add(named.unwrap_or(first), &caller, &calls, effect);

@@ -51,7 +51,10 @@ impl DocumentHistory {
         let path = replica.node.data_dir().join(FILE);
         match path.exists().then(|| read_limited(&path, MAX_FRAME as u64)) {
             Some(Ok(lines)) => drop(log.merge(&String::from_utf8_lossy(&lines))),
-            Some(Err(error)) => tracing::warn!(%error, "cannot read {FILE}; asking other gateways"),
+            Some(Err(error)) => tracing::warn!(
+                %error,
+                "cannot read the change history from {FILE}; requesting it from other gateways"
+            ),
             None => {}
         }
         let (recorded, merged) = Default::default();
@@ -163,7 +166,11 @@ impl DocumentHistory {
         let path = self.replica.node.data_dir().join(FILE);
         if let Ok(Err(error)) = spawn_blocking(move || write_private(&path, lines.as_bytes())).await
         {
-            tracing::warn!(%error, "cannot write {FILE}; a restart may forget earlier versions");
+            tracing::warn!(
+                %error,
+                "cannot save the change history to {FILE}; after a restart, recent changes may be \
+                 missing from `causeway history` and `causeway undo`"
+            );
         }
     }
 }
