@@ -95,12 +95,20 @@ fn for_a_hundred_policy_changes_it_names_exactly_the_denied_callers() {
     let _steady = callers.each_ref().map(|(_, sidecar)| Callers::every(sidecar.addr(PAY), pause));
     let deny_all = [document("AccessPolicy", "a.shop", &json!({ "service": "pay.shop" }))];
     wait_until(SOON, "all callers are known", || preview(&mesh, "iad", &deny_all).len() == 5);
-    let passes =
-        |sidecar: &Sidecar| PATHS.map(|path| get(sidecar.addr(PAY), path).unwrap().status == 200);
+    let passes = |sidecar: &Sidecar| {
+        PATHS.map(|path| {
+            let response = get(sidecar.addr(PAY), path).unwrap();
+            assert!(matches!(response.status, 200 | 403), "{path}: {}", response.text());
+            response.status == 200
+        })
+    };
     let mut outcomes = BTreeMap::<String, usize>::new();
     let mut stored = BTreeMap::new();
+    let has_paths =
+        |all: &BTreeMap<String, String>| all.values().any(|spec| spec.contains("paths"));
     for round in 0..100 {
         let policy = random_policy(&mut random);
+        let had_paths = has_paths(&stored);
         stored.insert(policy["metadata"]["name"].to_string(), policy["spec"].to_string());
         let before = callers.each_ref().map(|(_, sidecar)| passes(sidecar));
         let named = preview(&mesh, "iad", std::slice::from_ref(&policy));
@@ -114,8 +122,9 @@ fn for_a_hundred_policy_changes_it_names_exactly_the_denied_callers() {
             let loses_calls = before.iter().zip(after).any(|(before, after)| *before && !after);
             let said = named.get(name).map_or("nothing", String::as_str);
             let is_right = match said {
-                "calls-denied" => after == [false; 3] && loses_calls,
-                "effect-unknown" => stored.values().any(|spec| spec.contains("paths")),
+                // Rules for paths may have denied its calls already, which the preview cannot know.
+                "calls-denied" => after == [false; 3] && (loses_calls || had_paths),
+                "effect-unknown" => has_paths(&stored),
                 _ => !loses_calls,
             };
             assert!(is_right, "{name}: {said}, {before:?} to {after:?} with {stored:?}");
