@@ -22,8 +22,10 @@ use crate::context::{AdminContext, ClusterArgs};
 use crate::error::CliError;
 use crate::output;
 use anyhow::Result;
+use causeway_api::context::ContextFile;
 use causeway_api::{ApiProblem, KEEP_ROLLBACK_HEADER};
 use causeway_model::ReasonCode;
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::io::IsTerminal;
@@ -56,6 +58,8 @@ const MAX_RESPONSE_BYTES: u64 = 64 << 20;
 pub(crate) struct AdminClient {
     access: AdminContext,
     agent: Agent,
+    /// That of `access`, until a gateway replaces it in the file.
+    credential: Mutex<String>,
     /// Gateway addresses from the context, primary first.
     addresses: Vec<String>,
     /// Index of the address to try first: the last one that responded.
@@ -73,7 +77,8 @@ impl AdminClient {
         let agent = agent(&access)?;
         let file = &access.file;
         let addresses = std::iter::once(&file.admin).chain(&file.also).cloned().collect();
-        Ok(Self { access, agent, addresses, current: AtomicUsize::new(0) })
+        let credential = Mutex::new(file.credential.clone());
+        Ok(Self { access, agent, credential, addresses, current: AtomicUsize::new(0) })
     }
 
     /// The context this client uses.
@@ -191,9 +196,28 @@ impl AdminClient {
         request: &AdminRequest,
     ) -> Result<Response<Body>, CliError> {
         let url = format!("{address}{}", request.path());
-        let bearer = format!("Bearer {}", self.access.file.credential);
-        let sent = request.send(&self.agent, &url, &bearer);
-        sent.map_err(|error| explain(&url, &self.access.origin, &error))
+        let send = |credential: &str| {
+            let sent = request.send(&self.agent, &url, &format!("Bearer {credential}"));
+            sent.map_err(|error| explain(&url, &self.access.origin, &error))
+        };
+        let credential = self.credential.lock().clone();
+        let response = send(&credential)?;
+        if response.status() != StatusCode::UNAUTHORIZED {
+            return Ok(response);
+        }
+        let Some(newer) = self.stored_credential(address).filter(|newer| *newer != credential)
+        else {
+            return Ok(response);
+        };
+        self.credential.lock().clone_from(&newer);
+        send(&newer)
+    }
+
+    /// What the context file now has for `address`. Gateways rewrite it when the credential changes.
+    fn stored_credential(&self, address: &str) -> Option<String> {
+        let file = ContextFile::read(&self.access.path).ok()?;
+        let is_listed = file.admin == address || file.also.iter().any(|other| other == address);
+        is_listed.then_some(file.credential)
     }
 
     /// Parses a response body and prints any warnings in it to standard error.

@@ -178,6 +178,24 @@ fn an_api_error_keeps_its_reason_and_message() {
 }
 
 #[test]
+fn a_refused_credential_is_replaced_by_the_one_that_the_context_now_has() {
+    let server = Server::start();
+    let dir = tempfile::tempdir().unwrap();
+    let outdated = server.api_with("outdated", &pem(&server.ca)).access;
+    let mut file = ContextFile { credential: "s3cret".into(), ..outdated.file.clone() };
+    let path = dir.path().join("iad.toml");
+    let api = AdminClient::new(AdminContext { path: path.clone(), ..outdated }).unwrap();
+
+    let address = std::mem::replace(&mut file.admin, "https://127.0.0.1:1".into());
+    file.write(&path).unwrap();
+    let refused = failure(api.get::<Value>("/v1/echo/a"));
+    assert_eq!(refused.reason.as_str(), "credential", "the file is for another gateway");
+    file.admin = address;
+    file.write(&path).unwrap();
+    assert_eq!(api.get::<Value>("/v1/echo/a").unwrap()["name"], "a");
+}
+
+#[test]
 fn a_server_that_is_not_an_admin_api_is_recognized() {
     let server = Server::start();
     let no_such_path = failure(server.api().get::<Value>("/v2/status"));
