@@ -54,7 +54,7 @@ pub(crate) struct Args {
 
 /// The result in one of several clusters.
 #[derive(Serialize)]
-struct ClusterResult<'a> {
+struct AppliedInContext<'a> {
     context: &'a str,
     #[serde(flatten)]
     applied: ApplyResponse,
@@ -112,7 +112,7 @@ impl Args {
                     format!("stopped at {context}; applied: {done}; not tried: {rest}"),
                 )
             })?;
-            results.push(ClusterResult { context, applied });
+            results.push(AppliedInContext { context, applied });
         }
         self.output.show(&results, |_| String::new())
     }

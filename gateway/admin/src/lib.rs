@@ -62,6 +62,7 @@ pub fn router(state: GatewayState, peers: ClusterPeers, credential: String) -> R
         .layer(Extension(InitialCredential(credential.as_str().into())))
         .layer(middleware::from_fn_with_state(state.clone(), suggest_closest_name))
         .layer(middleware::from_fn_with_state(state.clone(), rollback_guard::add_guard))
+        .layer(middleware::from_fn_with_state(state.clone(), wait_for_history))
         .with_state(state.clone());
     with_common_layers(routes, authorize::authenticator(state, credential))
         .merge(dashboard::routes())
@@ -77,6 +78,20 @@ fn with_common_layers(routes: Router, identify: AdminAuthenticator) -> Router {
         .layer(middleware::from_fn_with_state(Arc::default(), limit_requests))
         .layer(middleware::from_fn_with_state(identify, authorize))
         .layer(middleware::from_fn(request_span::in_request_span))
+}
+
+/// Middleware that delays the response to a change until a crash cannot lose its history entry.
+async fn wait_for_history(
+    State(state): State<GatewayState>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let is_change = !request.method().is_safe();
+    let response = next.run(request).await;
+    if is_change {
+        state.history.wait_recorded().await;
+    }
+    response
 }
 
 /// Middleware that adds a "did you mean" suggestion to unknown-name errors.

@@ -13,25 +13,26 @@ use causeway_api::DocumentChange;
 use causeway_catalog::{Catalog, EventReplay};
 use causeway_model::{GatewayRole, NodeId, Revision, format};
 use causeway_runtime::clock::next_tick;
-use causeway_runtime::files::{read_limited, write_private};
-use causeway_wire::codec::MAX_FRAME;
+use causeway_runtime::files::{open_no_follow, read_limited, write_private};
 use causeway_wire::peer::{AskHistory, HistoryCopy, PeerMessage};
-use change_log::ChangeLog;
+use change_log::{ChangeLog, FileUpdate, MAX_FILE_BYTES};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
+use std::fs::OpenOptions;
+use std::io::{self, Write};
+use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::task::spawn_blocking;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 const FILE: &str = "history.jsonl";
-/// Minimum time between two writes of the file.
-const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 /// How often siblings are asked until each has answered, and how long they may take.
 const ASK_INTERVAL: Duration = Duration::from_secs(2);
-/// How long a reader waits for the changes that the replica has just applied.
+/// How long a request waits for the changes that the replica has just applied.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The latest changes of documents, with their authors and earlier versions.
@@ -39,7 +40,8 @@ pub struct DocumentHistory {
     replica: Arc<ClusterReplica>,
     log: Mutex<ChangeLog>,
     unsaved: Notify,
-    /// The revision up to which the replica's changes are in the log.
+    has_write_failed: AtomicBool,
+    /// The revision up to which the replica's changes are in the log and the file.
     recorded: watch::Sender<Revision>,
     /// The siblings whose histories were merged since the last gap in this one.
     merged: Mutex<BTreeSet<NodeId>>,
@@ -49,16 +51,22 @@ impl DocumentHistory {
     pub(super) fn new(replica: Arc<ClusterReplica>) -> Self {
         let mut log = ChangeLog::default();
         let path = replica.node.data_dir().join(FILE);
-        match path.exists().then(|| read_limited(&path, MAX_FRAME as u64)) {
-            Some(Ok(lines)) => drop(log.merge(&String::from_utf8_lossy(&lines))),
+        match path.exists().then(|| read_limited(&path, MAX_FILE_BYTES)) {
+            Some(Ok(lines)) => log.merge(&String::from_utf8_lossy(&lines)),
             Some(Err(error)) => tracing::warn!(
                 %error,
                 "cannot read the change history from {FILE}; requesting it from other gateways"
             ),
             None => {}
         }
-        let (recorded, merged) = Default::default();
-        Self { replica, log: Mutex::new(log), unsaved: Notify::new(), recorded, merged }
+        Self {
+            replica,
+            log: Mutex::new(log),
+            unsaved: Notify::new(),
+            has_write_failed: AtomicBool::new(false),
+            recorded: watch::Sender::default(),
+            merged: Mutex::default(),
+        }
     }
 
     /// Records that this release has created the cluster.
@@ -77,8 +85,9 @@ impl DocumentHistory {
         self.log.lock().since(at)
     }
 
-    /// Briefly waits until the changes up to `revision` are recorded.
-    pub async fn wait_recorded(&self, revision: Revision) {
+    /// Briefly waits until the changes that the replica has applied are recorded and saved.
+    pub async fn wait_recorded(&self) {
+        let revision = self.replica.catalog().revision();
         let mut recorded = self.recorded.subscribe();
         let _ = timeout(CATCH_UP_TIMEOUT, recorded.wait_for(|at| *at >= revision)).await;
     }
@@ -100,22 +109,24 @@ impl DocumentHistory {
         async move {
             if self.replica.node.role() != GatewayRole::Gateway {
                 drop(first);
+                self.recorded.send_replace(Revision(u64::MAX));
                 return stop.cancelled().await;
             }
-            let work = async {
-                tokio::join!(self.record(first, catalogs), self.ask(&peers), self.keep_saved())
-            };
+            let work = async { tokio::join!(self.record(first, catalogs), self.ask(&peers)) };
             stop.run_until_cancelled(Box::pin(work)).await;
-            self.save().await;
         }
     }
 
     async fn record(&self, mut old: Arc<Catalog>, mut catalogs: watch::Receiver<Arc<Catalog>>) {
-        self.recorded.send_replace(old.revision());
-        while catalogs.changed().await.is_ok() {
+        loop {
+            self.save().await;
+            self.recorded.send_replace(old.revision());
+            tokio::select! {
+                () = self.unsaved.notified() => continue,
+                Ok(()) = catalogs.changed() => {}
+            }
             let new = catalogs.borrow_and_update().clone();
             let old = std::mem::replace(&mut old, new.clone());
-            let revision = new.revision();
             let found = match self.replica.registry.events_since(old.revision()) {
                 EventReplay::Deltas(events) => {
                     spawn_blocking(move || comparison::compare(&old, &new, events)).await.ok()
@@ -125,10 +136,9 @@ impl DocumentHistory {
             if found.as_ref().is_none_or(|found| found.has_gap) {
                 self.merged.lock().clear();
             }
-            if found.is_some_and(|found| self.log.lock().extend(found.changes)) {
-                self.unsaved.notify_one();
+            if let Some(found) = found {
+                self.log.lock().extend(found.changes);
             }
-            self.recorded.send_replace(revision);
         }
     }
 
@@ -145,32 +155,38 @@ impl DocumentHistory {
                 let reply = peers.request(node, AskHistory {}.into(), ASK_INTERVAL).await;
                 let Ok(PeerMessage::History(copy)) = reply else { continue };
                 self.merged.lock().insert(node);
-                if self.log.lock().merge(&copy.lines) {
-                    self.unsaved.notify_one();
-                }
+                self.log.lock().merge(&copy.lines);
+                self.unsaved.notify_one();
             }
             next_tick(ASK_INTERVAL).await;
         }
     }
 
-    async fn keep_saved(&self) {
-        loop {
-            self.unsaved.notified().await;
-            self.save().await;
-            sleep(SAVE_INTERVAL).await;
-        }
-    }
-
     async fn save(&self) {
-        let Some(lines) = self.log.lock().take_unsaved() else { return };
+        let Some(update) = self.log.lock().take_update() else { return };
         let path = self.replica.node.data_dir().join(FILE);
-        if let Ok(Err(error)) = spawn_blocking(move || write_private(&path, lines.as_bytes())).await
-        {
+        let Ok(Err(error)) = spawn_blocking(move || write(&path, &update)).await else {
+            self.has_write_failed.store(false, Relaxed);
+            return;
+        };
+        self.log.lock().mark_file_outdated();
+        if !self.has_write_failed.swap(true, Relaxed) {
             tracing::warn!(
                 %error,
                 "cannot save the change history to {FILE}; after a restart, recent changes may be \
                  missing from `causeway history` and `causeway undo`"
             );
+        }
+    }
+}
+
+fn write(path: &Path, update: &FileUpdate) -> io::Result<()> {
+    match update {
+        FileUpdate::Replace(text) => write_private(path, text.as_bytes()).map_err(io::Error::other),
+        FileUpdate::Append(lines) => {
+            let mut file = open_no_follow(OpenOptions::new().append(true), path)?;
+            file.write_all(lines.as_bytes())?;
+            file.sync_data()
         }
     }
 }

@@ -39,7 +39,7 @@ async fn select(
     query: HistoryQuery,
 ) -> Result<impl Iterator<Item = DocumentChange> + use<>, ApiError> {
     let kind = query.kind.as_deref().map(require_kind).transpose()?.map(|kind| kind.name());
-    state.history.wait_recorded(state.replica.catalog().revision()).await;
+    state.history.wait_recorded().await;
     Ok(state.history.since(0).filter(move |change| {
         kind.is_none_or(|kind| kind == change.kind)
             && query.name.as_ref().is_none_or(|name| *name == change.name)

@@ -8,6 +8,8 @@ use std::sync::Arc;
 
 /// Maximum size as text, which must fit into one message.
 const MAX_BYTES: usize = 1_000_000;
+/// The file also has the changes that were dropped since it was replaced.
+pub(super) const MAX_FILE_BYTES: u64 = 3 * MAX_BYTES as u64;
 
 /// The first line of the text.
 #[derive(Default, Serialize, Deserialize)]
@@ -27,7 +29,7 @@ struct ChangeKey {
 
 /// Changes stay JSON text, which takes a fraction of the memory of decoded values.
 #[derive(Default)]
-struct NamespaceLog {
+struct NamespaceChanges {
     lines: BTreeMap<ChangeKey, Arc<str>>,
     bytes: usize,
 }
@@ -36,8 +38,18 @@ struct NamespaceLog {
 pub(super) struct ChangeLog {
     header: LogHeader,
     /// Documents of the whole cluster have an empty namespace.
-    namespaces: BTreeMap<String, NamespaceLog>,
-    is_unsaved: bool,
+    namespaces: BTreeMap<String, NamespaceChanges>,
+    /// The lines that the file lacks.
+    unsaved: String,
+    /// The bytes appended since the file was replaced; `None` if it must be replaced.
+    appended: Option<usize>,
+}
+
+/// What brings the file up to date.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum FileUpdate {
+    Append(String),
+    Replace(String),
 }
 
 impl ChangeLog {
@@ -46,12 +58,14 @@ impl ChangeLog {
     }
 
     pub(super) fn raise_first_format(&mut self, version: u16) {
-        self.is_unsaved |= version > self.header.first_format;
-        self.header.first_format = self.header.first_format.max(version);
+        if version > self.header.first_format {
+            self.header.first_format = version;
+            self.mark_file_outdated();
+        }
     }
 
-    /// Adds the changes that it lacks. Returns whether it must be saved.
-    pub(super) fn extend(&mut self, changes: impl IntoIterator<Item = DocumentChange>) -> bool {
+    /// Adds the changes that it lacks.
+    pub(super) fn extend(&mut self, changes: impl IntoIterator<Item = DocumentChange>) {
         for change in changes {
             let Ok(line) = serde_json::to_string(&change) else { continue };
             let DocumentChange { revision, kind, name, at, .. } = change;
@@ -59,12 +73,12 @@ impl ChangeLog {
             let log = self.namespaces.entry(namespace.to_owned()).or_default();
             log.lines.entry(ChangeKey { revision, kind, name, at }).or_insert_with(|| {
                 log.bytes += line.len() + 1;
-                self.is_unsaved = true;
+                self.unsaved.push_str(&line);
+                self.unsaved.push('\n');
                 line.into()
             });
         }
         self.evict();
-        self.is_unsaved
     }
 
     /// Drops the oldest changes of the largest namespaces until the rest fits.
@@ -81,11 +95,11 @@ impl ChangeLog {
     }
 
     /// Like [`Self::extend`], for the result of [`Self::to_lines`]. Skips damaged lines.
-    pub(super) fn merge(&mut self, text: &str) -> bool {
+    pub(super) fn merge(&mut self, text: &str) {
         let mut lines = text.lines();
         let header = lines.next().and_then(|line| serde_json::from_str::<LogHeader>(line).ok());
         self.raise_first_format(header.unwrap_or_default().first_format);
-        self.extend(lines.filter_map(|line| serde_json::from_str(line).ok()))
+        self.extend(lines.filter_map(|line| serde_json::from_str(line).ok()));
     }
 
     pub(super) fn to_lines(&self) -> String {
@@ -97,9 +111,26 @@ impl ChangeLog {
         text
     }
 
-    /// The text, if it has changed since the last call.
-    pub(super) fn take_unsaved(&mut self) -> Option<String> {
-        std::mem::take(&mut self.is_unsaved).then(|| self.to_lines())
+    /// What has changed since the last call. The first update replaces the file, which may end in
+    /// a partial line.
+    pub(super) fn take_update(&mut self) -> Option<FileUpdate> {
+        let lines = std::mem::take(&mut self.unsaved);
+        match self.appended {
+            Some(_) if lines.is_empty() => None,
+            Some(bytes) if bytes + lines.len() <= MAX_BYTES => {
+                self.appended = Some(bytes + lines.len());
+                Some(FileUpdate::Append(lines))
+            }
+            _ => {
+                self.appended = Some(0);
+                Some(FileUpdate::Replace(self.to_lines()))
+            }
+        }
+    }
+
+    /// Makes the next update replace the file.
+    pub(super) fn mark_file_outdated(&mut self) {
+        self.appended = None;
     }
 
     /// The changes from the Unix time `at` on, the newest first. They are decoded one by one.
@@ -138,10 +169,35 @@ mod tests {
         one.extend([change(1, "a.b"), change(2, "a.b")]);
         one.raise_first_format(5);
         other.extend([change(2, "a.b"), change(3, "a.b")]);
-        assert!(other.merge(&(one.to_lines() + "{\"revision\":9")));
+        other.merge(&(one.to_lines() + "{\"revision\":9"));
         assert_eq!(Vec::from_iter(other.since(0).map(|change| change.revision)), [3, 2, 1]);
         assert_eq!(other.first_format(), 5);
-        assert!(other.take_unsaved().is_some());
-        assert!(!other.merge(&one.to_lines()));
+        assert!(other.take_update().is_some());
+        other.merge(&one.to_lines());
+        assert_eq!(other.take_update(), None);
+    }
+
+    #[test]
+    fn the_file_stays_bounded_and_always_has_the_kept_changes() {
+        let mut log = ChangeLog::default();
+        let mut file = String::from("{}\n{\"partial");
+        let mut replacements = 0;
+        for revision in 1..=250 {
+            log.extend([change(revision, "web.shop")]);
+            match log.take_update().unwrap() {
+                FileUpdate::Append(lines) => file.push_str(&lines),
+                FileUpdate::Replace(lines) => {
+                    file = lines;
+                    replacements += 1;
+                }
+            }
+            assert!(file.len() as u64 <= MAX_FILE_BYTES);
+            if revision % 50 == 1 {
+                let mut read = ChangeLog::default();
+                read.merge(&file);
+                assert!(read.to_lines() == log.to_lines(), "after revision {revision}");
+            }
+        }
+        assert_eq!(replacements, 3);
     }
 }

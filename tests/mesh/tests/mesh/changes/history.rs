@@ -47,18 +47,17 @@ fn one_command_undoes_a_change_unless_a_later_one_would_be_lost() {
 }
 
 #[test]
-fn the_history_outlasts_a_restart_and_reaches_a_new_gateway() {
+fn the_history_outlasts_a_crash_and_reaches_a_new_gateway() {
     let mesh = Mesh::new("history-gateways");
     let mut iad = mesh.cluster("iad").start();
     for backend in ["v1.shop", "v2.shop", "v3.shop"] {
         apply(&mesh, "iad", &[route_to(backend)]);
     }
-    let history = mesh.json(&["history", "--context", "iad"]);
-    assert_eq!(history.as_array().unwrap().len(), 3);
-    iad.gateways[0].process.terminate(SOON);
+    iad.gateways[0].process.kill();
     iad.gateways[0].restart();
     iad.gateways[0].wait_ready();
-    assert_eq!(mesh.json(&["history", "--context", "iad"]), history);
+    let history = mesh.json(&["history", "--context", "iad"]);
+    assert_eq!(history.as_array().unwrap().len(), 3);
     let admin = iad.add_at(causeway_test_mesh::loopback(), &[]).admin().to_string();
     let context = mesh.path("contexts/iad.toml");
     let at_new = ["history", "--credential", context.to_str().unwrap(), "--admin", &admin];
