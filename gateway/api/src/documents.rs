@@ -72,6 +72,10 @@ pub struct ResourceRef {
     pub name: String,
 }
 
+/// The reasons of the warnings about observed calls.
+pub const CALL_WARNING_REASONS: [&str; 3] =
+    ["calls-denied", "calls-without-destination", "effect-unknown"];
+
 /// What a dry run has compared the documents with.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CallPreviewInfo {

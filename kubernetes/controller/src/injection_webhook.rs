@@ -22,8 +22,10 @@ pub(crate) struct AdmissionRequest {
     pub(crate) uid: String,
     #[serde(default)]
     pub(crate) namespace: String,
+    /// Null if it is a deletion.
+    #[serde(default)]
     pub(crate) object: Value,
-    /// Null unless it is an update.
+    /// Null if it is a creation.
     #[serde(default)]
     pub(crate) old_object: Value,
     #[serde(default)]

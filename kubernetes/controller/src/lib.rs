@@ -49,6 +49,7 @@ mod node_agent;
 mod object_key;
 mod pending_restore;
 mod pods;
+mod preview_webhook;
 mod process;
 mod quorum;
 mod quota;

@@ -7,6 +7,7 @@ use crate::gateway_join::{self, AUDIENCE};
 use crate::gateway_startup::OVERLAY_PORT;
 use crate::injection_webhook::{self, AdmissionReview};
 use crate::install_scope::InstallScope;
+use crate::preview_webhook;
 use crate::quota::QuotaRules;
 use crate::token_review::{RequestFailure, TokenReviewer};
 use crate::validating_webhook;
@@ -52,6 +53,7 @@ pub(crate) fn router(state: WebhookState) -> Router {
     Router::new()
         .route("/inject", post(inject).layer(DefaultBodyLimit::max(MAX_REVIEW_BYTES)))
         .route("/validate", post(validate).layer(DefaultBodyLimit::max(MAX_REVIEW_BYTES)))
+        .route("/preview", post(preview).layer(DefaultBodyLimit::max(MAX_REVIEW_BYTES)))
         .route("/validate-namespace", post(validate_namespace))
         .route("/join", post(join))
         .with_state(Arc::new(state))
@@ -95,6 +97,13 @@ async fn validate(
     Json(review): Json<AdmissionReview>,
 ) -> Json<Value> {
     Json(validating_webhook::review(review, &state.admin, &state.quotas).await)
+}
+
+async fn preview(
+    State(state): State<Arc<WebhookState>>,
+    Json(review): Json<AdmissionReview>,
+) -> Json<Value> {
+    Json(preview_webhook::review(review, &state.admin, &state.quotas).await)
 }
 
 /// Exchanges a gateway's service-account token for a join token.

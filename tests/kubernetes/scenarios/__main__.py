@@ -13,7 +13,7 @@ from harness.release import RELEASES, Release
 from harness.tasks import StepFailed, concurrently, run
 from harness.trial import LABEL, Trial
 
-from . import access, applications, network_policies, outages, pods, services, teams
+from . import access, applications, changes, network_policies, outages, pods, services, teams
 from .disruptions import disruptions
 from .matrix import matrix
 from .upgrade import upgrade, upgrade_oldest
@@ -28,6 +28,7 @@ CONCURRENT: list[Test] = [
     applications.redis,
     network_policies.network_policy,
     access.access,
+    changes.changes,
     outages.late_service,
     pods.probes,
     pods.settings,

@@ -86,6 +86,41 @@ webhooks:
         apiVersions: [v1]
         operations: [CREATE, UPDATE]
         resources: [{{ join ", " (include "causeway.resources" . | fromYaml).all }}]
+  # Only warns, so it skips Kubernetes' own controllers and routes that are not the mesh's.
+  - name: preview.causeway.mesh
+    admissionReviewVersions: [v1]
+    sideEffects: None
+    failurePolicy: Ignore
+    timeoutSeconds: 2
+    clientConfig:
+      service:
+        name: {{ $prefix }}-controller
+        namespace: {{ .Release.Namespace }}
+        path: /preview
+        port: 443
+    rules:
+      - apiGroups: [causeway.mesh]
+        apiVersions: [v1]
+        operations: [DELETE]
+        resources: [accesspolicies, egresspolicies, exports, links, routes]
+      - apiGroups: [gateway.networking.k8s.io]
+        apiVersions: ["*"]
+        operations: [CREATE, UPDATE, DELETE]
+        resources: [grpcroutes, httproutes]
+      - apiGroups: [multicluster.x-k8s.io]
+        apiVersions: ["*"]
+        operations: [UPDATE, DELETE]
+        resources: [serviceexports]
+    matchConditions:
+      - name: not-a-system-controller
+        expression: >-
+          request.userInfo.username != 'system:kube-controller-manager' &&
+          !request.userInfo.username.startsWith('system:serviceaccount:kube-system:')
+      - name: route-of-a-service
+        expression: >-
+          request.resource.group != 'gateway.networking.k8s.io' ||
+          (object == null ? oldObject : object).?spec.?parentRefs.orValue([]).exists(parent,
+          parent.?kind.orValue('') in ['Service', 'ServiceImport'])
   - name: namespace.validate.causeway.mesh
     admissionReviewVersions: [v1]
     sideEffects: None
