@@ -2,6 +2,7 @@
 
 use crate::attached_sidecar::AttachedSidecar;
 use causeway_catalog::{Catalog, DeclarePorts};
+use causeway_gateway_state::restore::recent_restore;
 use causeway_gateway_state::{
     ClusterReplica, GatewayState, LiveWorkloads, RequestError, min_enforcing_version,
     protocol_mismatch,
@@ -105,28 +106,37 @@ pub(crate) async fn register(
     Ok(workloads.attach(row)?)
 }
 
-/// Replaces a refusal that would stop the sidecar, if a restore may have caused it.
-pub(crate) fn after_restore(
+/// If a restore may have caused `error`, removes the services from `register` that the registry has
+/// lost, and returns a refusal that does not stop the sidecar.
+pub(crate) fn remove_lost_services(
     state: &GatewayState,
     sidecar: &AttachedSidecar,
-    register: &Register,
-    error: RequestError,
-) -> RequestError {
+    register: &mut Register,
+    error: &RequestError,
+) -> Option<RequestError> {
     use ReasonCode::{LostInRestore, MayNotServe, PortsDiffer, ServiceUnknown};
+    if !matches!(error.reason, ServiceUnknown | MayNotServe | PortsDiffer) {
+        return None;
+    }
     let catalog = state.replica.catalog();
-    if !matches!(error.reason, ServiceUnknown | MayNotServe | PortsDiffer)
-        || catalog.last_restore().is_none()
-    {
-        return error;
-    }
-    for served in &register.services {
-        if check_service(&catalog, sidecar, served, PortSource::Configuration).is_err() {
-            let key = (served.name.clone(), sidecar.identity.clone());
-            state.refused_sidecars.lost_services.record(key, Instant::now());
+    let now = Instant::now();
+    let known = &state.refused_sidecars.lost_services;
+    let is_recent = recent_restore(&catalog).is_some();
+    let count = register.services.len();
+    register.services.retain(|served| {
+        if check_service(&catalog, sidecar, served, PortSource::Configuration).is_ok() {
+            return true;
         }
-    }
+        let key = (served.name.clone(), sidecar.identity.clone());
+        // A service stays lost for as long as its sidecars keep trying.
+        let is_lost = is_recent || known.contains(&key, now);
+        if is_lost {
+            known.record(key, now);
+        }
+        !is_lost
+    });
     let message = format!("the registry was restored from a backup, in which {}", error.message);
-    RequestError::new(LostInRestore, message)
+    (register.services.len() < count).then(|| RequestError::new(LostInRestore, message))
 }
 
 /// The services of an accepted registration, and the former ones whose policies it may still read.

@@ -21,8 +21,8 @@ use assignments::SessionAssignment;
 use causeway_gateway_state::evacuation::adapt_for_older_sidecar;
 use causeway_gateway_state::instance_watch::WatchedInstances;
 use causeway_gateway_state::{
-    AttachmentGuard, ChangeTopic, GatewayState, RootId, SessionFeed, ViewRequester, VipOutcome,
-    ca_rotation,
+    AttachmentGuard, ChangeTopic, GatewayState, RequestError, RootId, SessionFeed, ViewRequester,
+    VipOutcome, ca_rotation,
 };
 use causeway_identity::{CertificateDer, PeerTrust};
 use causeway_inventory::InventoryChange;
@@ -33,7 +33,7 @@ use causeway_presence::WorkloadRow;
 use causeway_transport::Connection;
 use causeway_wire::addresses::{BalancingRules, MAX_ADDRESS_QUERIES, ServiceBalancing};
 use causeway_wire::control::{
-    ADDRESSES, Draining, InstancesGone, Issued, LinkRtt, MAX_INSTANCE, MAX_SERVED,
+    ADDRESSES, Draining, INCARNATIONS, InstancesGone, Issued, LinkRtt, MAX_INSTANCE, MAX_SERVED,
     MAX_SUBSCRIPTIONS, MAX_WATCHED, POLICY_DIGESTS, Register, Registered, RenewNow, ToGateway,
 };
 use causeway_wire::evacuation::SIDECAR_EVACUATIONS;
@@ -357,32 +357,24 @@ impl<'h> SidecarSession<'h> {
     }
 
     /// Registers the services that the sidecar serves and sends what it needs to serve them.
-    async fn register(&mut self, request: Register) -> Result<(), SidecarSessionError> {
+    async fn register(&mut self, mut request: Register) -> Result<(), SidecarSessionError> {
         // Not at the hello: a sidecar that only fetches its keys again keeps its session.
         self.state
             .workloads
             .supersede_connections(self.sidecar.workload, self.connection.stable_id());
         // The workload calls out even if the registration waits for a quorum or is refused.
         self.send_egress_policies().await?;
-        let registered = registration::register(
-            &self.state.replica,
-            &self.state.workloads,
-            &self.sidecar,
-            &request,
-            self.assignment.instance.as_deref(),
-        )
-        .await;
-        if let Err(error) = registered {
-            let error = registration::after_restore(self.state, &self.sidecar, &request, error);
-            let refused = error.into_refusal(request.request);
-            tracing::warn!(
-                workload = %self.sidecar.workload,
-                identity = %self.sidecar.identity,
-                reason = refused.reason.as_str(),
-                "registration refused: {}",
-                refused.message
-            );
-            return self.out.send(refused).await;
+        let mut lost = None;
+        if let Err(error) = self.attach(&request).await {
+            lost =
+                registration::remove_lost_services(self.state, &self.sidecar, &mut request, &error);
+            // Older sidecars apply no exports while they are refused.
+            let serves_the_rest = lost.is_some()
+                && self.sidecar.protocol >= INCARNATIONS
+                && self.attach(&request).await.is_ok();
+            if !serves_the_rest {
+                return self.refuse(&request, lost.unwrap_or(error)).await;
+            }
         }
         let advice = registration::advice(&self.state.replica, &request);
         self.serves =
@@ -393,12 +385,38 @@ impl<'h> SidecarSession<'h> {
         // Clients may connect as soon as they learn of the endpoint.
         self.send_access_policies().await?;
         self.send_served_routes().await?;
-        self.out.send(Registered { request: request.request }).await?;
+        match lost {
+            // The sidecar then tries again.
+            Some(error) => self.refuse(&request, error).await?,
+            None => self.out.send(Registered { request: request.request }).await?,
+        }
         for advice in advice {
             self.out.send(advice).await?;
         }
         self.send_exports().await?;
         self.set_locality(request.locality).await
+    }
+
+    async fn attach(&self, request: &Register) -> Result<(), RequestError> {
+        let GatewayState { replica, workloads, .. } = self.state;
+        let instance = self.assignment.instance.as_deref();
+        registration::register(replica, workloads, &self.sidecar, request, instance).await
+    }
+
+    async fn refuse(
+        &mut self,
+        request: &Register,
+        error: RequestError,
+    ) -> Result<(), SidecarSessionError> {
+        let refused = error.into_refusal(request.request);
+        tracing::warn!(
+            workload = %self.sidecar.workload,
+            identity = %self.sidecar.identity,
+            reason = refused.reason.as_str(),
+            "registration refused: {}",
+            refused.message
+        );
+        self.out.send(refused).await
     }
 
     /// Updates the sidecar's locality, which may change its nearest endpoints.

@@ -14,14 +14,25 @@ pub use recover::{Recovered, recover};
 use crate::node::{
     GatewayDataDir, NodeError, NodeFile, SealKeyRing, ca_key, encode_roots, read_seal_keys,
 };
-use causeway_catalog::ClusterState;
+use causeway_catalog::{AuditEntry, Catalog, ClusterState};
 use causeway_identity::{IdentityError, SVID_TTL, SealKey, Svid};
 use causeway_model::{
     ClusterName, GatewayFacts, GatewayRole, Incarnation, NodeId, Revision, SpiffeId,
 };
+use causeway_runtime::clock::unix_now;
 use causeway_store::{BackupError, RegistryBackup, StoreConfig, StoreError};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+/// How long a restore is reported.
+pub const REPORT_PERIOD: Duration = Duration::from_hours(24);
+
+/// The restore to report, and its age.
+pub fn recent_restore(catalog: &Catalog) -> Option<(&AuditEntry, Duration)> {
+    let restore = catalog.last_restore()?;
+    let age = Duration::from_secs(unix_now().saturating_sub(restore.at));
+    (age < REPORT_PERIOD).then_some((restore, age))
+}
 
 /// Why a backup was not restored.
 #[derive(Debug, thiserror::Error)]

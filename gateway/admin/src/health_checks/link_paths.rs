@@ -24,6 +24,8 @@ pub(super) struct LinkObservation<'a> {
     pub(super) cluster: &'a ClusterName,
     /// The federation, if it made the link.
     pub(super) federation: Option<&'a FederationRecord>,
+    /// Whether this cluster was restored recently.
+    pub(super) is_restored: bool,
     pub(super) state: LinkState,
     /// How long the peer has been unresponsive.
     pub(super) stale_for: Option<Duration>,
@@ -154,7 +156,13 @@ pub(super) fn link(observed: &LinkObservation<'_>, own: ClusterId) -> (Reason, C
     {
         dial_advice::apply(&mut check, observed.cluster, failure);
         if let Some(federation) = observed.federation {
-            member_advice::apply(&mut check, federation, observed.cluster, failure.fault);
+            member_advice::apply(
+                &mut check,
+                federation,
+                observed.cluster,
+                observed.is_restored,
+                failure.fault,
+            );
         }
     }
     (reason, check)

@@ -9,6 +9,7 @@ use causeway_api::{CheckResult, LinkState, LocationKind};
 use causeway_forwarder::Forwarder;
 use causeway_gateway_links as links;
 use causeway_gateway_state::link_health::LinkDialFailure;
+use causeway_gateway_state::restore::recent_restore;
 use causeway_gateway_state::{ClusterReplica, GatewayState, LinkedCluster};
 use causeway_links::path_health::{GatewayId, PairConnectivity};
 use causeway_model::NodeId;
@@ -69,6 +70,7 @@ pub(super) fn check(state: &GatewayState, now: Instant, found: &mut CheckFinding
         let observed = LinkObservation {
             cluster: &link.peer.name,
             federation: catalog.federation().filter(|_| link.federated),
+            is_restored: recent_restore(&catalog).is_some(),
             state: link_state,
             stale_for,
             policy: link.stale,

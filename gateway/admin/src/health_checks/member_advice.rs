@@ -10,15 +10,18 @@ pub(super) fn apply(
     check: &mut CheckResult,
     federation: &FederationRecord,
     peer: &ClusterName,
+    is_restored: bool,
     fault: LinkDialFault,
 ) {
-    let Some((own, peer)) = federation.own_member().zip(federation.roster.named(peer).next())
-    else {
-        return;
-    };
+    let Some(own) = federation.own_member() else { return };
+    let Some(peer) = federation.roster.named(peer).next() else { return };
     let name = &peer.cluster.name;
     let takeover = takeover(federation, peer);
     let reconnect = reconnect(federation, own, peer);
+    let mut lost_promotion = None;
+    if is_restored && !is_only_admitter(federation, own) {
+        lost_promotion = Some(repeat_promotion(own, peer));
+    }
     let mut sentences = Vec::new();
     match fault {
         LinkDialFault::ForeignCluster | LinkDialFault::NotLinked | LinkDialFault::UntrustedRoot => {
@@ -42,10 +45,12 @@ pub(super) fn apply(
                 "If no member lists this cluster, it was removed: run `causeway federation leave`"
                     .to_owned(),
             );
+            sentences.extend(lost_promotion);
             sentences.push(format!("Otherwise, run {reconnect}"));
         }
         LinkDialFault::Unknown | LinkDialFault::Unresolved => {
             sentences.extend(check.fix.take());
+            sentences.extend(lost_promotion);
             sentences.push(format!("If {name} has other addresses now, run {reconnect}"));
             sentences
                 .extend(takeover.map(|step| format!("If {name} is lost permanently, run {step}")));
@@ -85,5 +90,16 @@ fn reconnect(
     format!(
         "`causeway federation invite --for {member}` in an admitter, and `causeway federation join \
          - --reconnect` in {member}"
+    )
+}
+
+/// The steps for a cluster that has become the only admitter after its backup.
+fn repeat_promotion(own: &FederationMember, peer: &FederationMember) -> String {
+    let own = &own.cluster.name;
+    let peer = &peer.cluster.name;
+    format!(
+        "If {peer} lists this cluster as the only admitter, run `causeway federation promote {own} \
+         --takeover` and `causeway federation invite --for {peer}` in {own}, and `causeway \
+         federation join - --reconnect` in {peer}"
     )
 }

@@ -1,13 +1,13 @@
 //! Reports the sidecars that a restored or rebuilt cluster has lost, and how to get them back.
 
 use super::findings::{CheckFindings, cluster_wide};
-use super::restores::{REPORT_PERIOD, recent_restore};
 use super::{MAX_LISTED, Reason};
 use causeway_api::LocationKind;
 use causeway_api::check::warning;
 use causeway_api::text::join_limited;
 use causeway_catalog::Catalog;
 use causeway_gateway_state::GatewayState;
+use causeway_gateway_state::restore::{REPORT_PERIOD, recent_restore};
 use causeway_model::{ServiceName, SpiffeId, SpiffeRole};
 use causeway_runtime::clock::unix_now;
 use std::time::{Duration, Instant};

@@ -5,26 +5,16 @@ use super::{MAX_LISTED, Reason};
 use causeway_api::LocationKind;
 use causeway_api::check::warning;
 use causeway_api::text::{format_rough_duration, join_limited};
-use causeway_catalog::{AuditEntry, Catalog, MemberStanding};
+use causeway_catalog::{Catalog, MemberStanding};
 use causeway_gateway_state::GatewayState;
-use causeway_gateway_state::restore::ValidCredentials;
+use causeway_gateway_state::restore::{ValidCredentials, recent_restore};
 use causeway_model::{Revocation, RevokedSubject, TrustDomain};
 use causeway_runtime::clock::unix_now;
 use causeway_wire::link::PreRestoreDenials;
 use std::collections::BTreeSet;
-use std::time::Duration;
 
-/// How long a restore is reported.
-pub(super) const REPORT_PERIOD: Duration = Duration::from_hours(24);
 /// Maximum number of commands in one remedy.
 const MAX_COMMANDS: usize = 20;
-
-/// The restore to report, and its age.
-pub(super) fn recent_restore(catalog: &Catalog) -> Option<(&AuditEntry, Duration)> {
-    let restore = catalog.last_restore()?;
-    let age = Duration::from_secs(unix_now().saturating_sub(restore.at));
-    (age < REPORT_PERIOD).then_some((restore, age))
-}
 
 /// Nobody else knows whether a credential or token was revoked after the backup.
 pub(super) fn check_restore(state: &GatewayState, found: &mut CheckFindings) {

@@ -39,6 +39,11 @@ impl<K: Ord + Clone> RecentKeys<K> {
         }
     }
 
+    /// Whether `key` has been recorded and has not expired.
+    pub fn contains(&self, key: &K, now: Instant) -> bool {
+        self.0.lock().get(key).is_some_and(|seen| now.saturating_duration_since(*seen) < RETENTION)
+    }
+
     /// The keys that have not expired, in order.
     pub fn list(&self, now: Instant) -> Vec<K> {
         let keys = self.0.lock();
@@ -59,5 +64,8 @@ mod tests {
         keys.record(7, start + RETENTION / 2);
         keys.record(1000, start + RETENTION);
         assert_eq!(keys.list(start + RETENTION), [7, 1000]);
+        assert!(
+            keys.contains(&1000, start + RETENTION) && !keys.contains(&7, start + 2 * RETENTION)
+        );
     }
 }

@@ -13,7 +13,7 @@ use super::session_table::ControlStatus;
 use super::shared_state::ClientState;
 use crate::log_throttle::MessageThrottle;
 use crate::sync::send_if_changed;
-use causeway_model::{Backoff, GatewayRole, NodeId};
+use causeway_model::{Backoff, GatewayRole, NodeId, ReasonCode};
 use causeway_runtime::Tasks;
 use causeway_runtime::clock::next_tick;
 use causeway_transport::{GatewayPathStatus, OverlayEndpoint};
@@ -111,6 +111,9 @@ pub(super) struct SessionSupervisor {
     jitter: ReconnectJitter,
     disconnected_since: Option<Instant>,
     isolation_timeout: Duration,
+    /// Whether a gateway has accepted the registration, or blamed a restore. A later refusal is
+    /// then due to a change in the registry, which must not stop the workload's own calls.
+    has_valid_configuration: bool,
 }
 
 impl SessionSupervisor {
@@ -133,6 +136,7 @@ impl SessionSupervisor {
             jitter: ReconnectJitter::default(),
             disconnected_since: None,
             isolation_timeout: STARTUP_ISOLATION_TIMEOUT,
+            has_valid_configuration: false,
         }
     }
 
@@ -315,6 +319,7 @@ impl SessionSupervisor {
                 tracing::info!(gateway = %node, "control connection established");
             }
             SessionEvent::Registered => {
+                self.has_valid_configuration = true;
                 session.registered = true;
                 session.refused = None;
                 if let Some(history) = self.history.get_mut(&node) {
@@ -322,6 +327,8 @@ impl SessionSupervisor {
                 }
             }
             SessionEvent::Refused { refusal, fatal } => {
+                self.has_valid_configuration |= refusal.reason == ReasonCode::LostInRestore;
+                let fatal = fatal && !self.has_valid_configuration;
                 let error = RegistrationError { reason: refusal.reason, message: refusal.message };
                 session.registered = false;
                 let changed = session

@@ -42,6 +42,12 @@ fn the_only_admitter_is_rebuilt_and_a_member_is_restored_from_before_that() {
 }
 
 #[test]
+fn the_new_admitter_is_restored_from_before_its_takeover() {
+    let rotate = StepKind::RotateRoot { drops_old: false };
+    run("lost-takeover", [(StepKind::Rebuild, IAD), (rotate, PHX), (RESTORE, LHR)]);
+}
+
+#[test]
 fn a_member_follows_a_takeover_only_once_it_confirms_it() {
     let mut fleet = Fleet::start("takeover");
     let takeover = "federation promote lhr --takeover";

@@ -1,10 +1,11 @@
 //! Linked clusters follow the right copy of a restored cluster, and tell it what it has lost.
 
-use crate::incarnations::{PAY, back_up, restore};
+use crate::changes::{apply, document, works};
+use crate::incarnations::{PAY, allow, back_up, restore};
 use causeway_test_mesh::{
     Cluster, Mesh, Process, SOON, Service, Sidecar, get, loopback, wait_until,
 };
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::path::Path;
 
 /// A service in phx, and its client in iad.
@@ -155,4 +156,48 @@ fn a_rehearsal_checks_the_backup_and_its_key_and_writes_nothing() {
     std::fs::write(&backup, &bytes[..bytes.len() - 1]).unwrap();
     rehearse(&backup, "seal.key").refused(&["truncated"]);
     assert!(!mesh.path("unused").exists());
+}
+
+#[test]
+fn a_sidecar_serves_what_the_backup_has_and_outlasts_the_report_of_the_restore() {
+    const NEW: &str = "new.shop:80";
+    let mesh = Mesh::new("lost-service");
+    let mut iad = mesh.cluster("iad").start();
+    let [app, new_app] = ["payments", "new"].map(Service::http);
+    mesh.sidecar(&iad, "pay").serve(PAY, app.addr()).start().process.terminate(SOON);
+    let backup = back_up(&mesh, &iad, "iad.backup");
+    let declare = "token create --service payments.shop --service new.shop --account payments";
+    let declare = Vec::from_iter(declare.split(' '));
+    let both = mesh.sidecar(&iad, "both").token(&mesh.ok(&declare));
+    let mut both = both.serve(PAY, app.addr()).serve(NEW, new_app.addr()).start();
+    restore(&mesh, &mut iad, &backup);
+
+    let [web, job] =
+        ["web", "job"].map(|name| mesh.sidecar(&iad, name).listen(PAY).listen(NEW).start());
+    wait_until(SOON, "the older service is served", || works(job.addr(PAY)));
+    allow(&mesh, &["web"]);
+    wait_until(SOON, "its policies apply", || !works(job.addr(PAY)));
+    assert!(works(web.addr(PAY)) && !works(web.addr(NEW)));
+    let diagnosis = || mesh.run(&["diagnose"]).stdout;
+    wait_until(SOON, "the loss is reported", || diagnosis().contains("new.shop by "));
+
+    // Each deletion has an entry in the audit log, which then lacks the restore.
+    let policy = |n| {
+        document(
+            "AccessPolicy",
+            &format!("p{n}.other"),
+            &json!({ "service": format!("s{n}.other") }),
+        )
+    };
+    apply(&mesh, "iad", &Vec::from_iter((0..1001).map(policy)));
+    mesh.ok(&["delete", "-f", mesh.path("documents.json").to_str().unwrap()]);
+    assert!(!diagnosis().contains("restored-registry") && diagnosis().contains("new.shop by "));
+    assert!(works(web.addr(PAY)));
+    iad.gateways[0].process.kill();
+    iad.gateways[0].restart();
+    both.process.wait_log("service-unknown");
+
+    mesh.ok(&declare);
+    wait_until(SOON, "both are served", || works(web.addr(NEW)) && works(web.addr(PAY)));
+    both.process.assert_running();
 }

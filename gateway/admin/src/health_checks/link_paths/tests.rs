@@ -48,6 +48,7 @@ fn check_with_pairs(
     let mut observed = LinkObservation {
         cluster: &cluster,
         federation: None,
+        is_restored: false,
         state: LinkState::Up,
         stale_for: None,
         policy: StalePolicy::ServeLast,

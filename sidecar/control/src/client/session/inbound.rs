@@ -12,7 +12,7 @@ use causeway_runtime::clock::next_tick;
 use causeway_runtime::logs;
 use causeway_transport::{Connection, FrameError, FrameReader};
 use causeway_wire::Message;
-use causeway_wire::control::{MAX_ADVICE, POLICY_DIGESTS, ToGateway, ToSidecar, VipIs};
+use causeway_wire::control::{MAX_ADVICE, POLICY_DIGESTS, Registered, ToGateway, ToSidecar, VipIs};
 use causeway_wire::telemetry::{MAX_TEXT, SetLogFilter};
 use causeway_wire::view::{Offer, PolicyDigest, Refusal, ServiceView};
 use std::sync::Arc;
@@ -127,7 +127,14 @@ impl SessionReader {
                     let _ = reply.send(Ok(received.endpoint));
                 }
             }
-            ToSidecar::Refused(refusal) => self.handle_refusal(refusal).await,
+            ToSidecar::Refused(refusal) => {
+                // The gateway has registered the other services.
+                if refusal.reason == ReasonCode::LostInRestore {
+                    let partial = Registered { request: refusal.request };
+                    self.feed.handle(partial.into(), Instant::now())?;
+                }
+                self.handle_refusal(refusal).await;
+            }
             ToSidecar::Draining(_) => self.context.emit(SessionEvent::Draining).await,
             ToSidecar::Advice(received) if received.message.len() > MAX_ADVICE => {
                 return Err(InvalidMessage::Count("bytes of advice"));

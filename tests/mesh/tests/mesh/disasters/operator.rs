@@ -103,6 +103,11 @@ fn applies(fleet: &Fleet, site: usize, sentence: &str) -> bool {
         let peer = named(sentence.rsplit('`').next().unwrap()).unwrap();
         return fleet.member(peer, site)["state"] == "key-changed";
     }
+    if condition.contains("lists this cluster as the only admitter") {
+        let peer = named(condition).unwrap();
+        let admitters = (0..NAMES.len()).filter(|&one| fleet.member(peer, one)["admitter"] == true);
+        return admitters.eq([site]);
+    }
     if condition.contains("is in no federation") {
         let peer = named(condition).unwrap();
         return fleet.member(peer, peer).is_null();

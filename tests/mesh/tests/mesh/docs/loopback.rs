@@ -1,6 +1,6 @@
 //! The pages whose commands need nothing but loopback.
 
-use super::coverage::loopback_commands;
+use super::coverage::{loopback_commands, marked_commands};
 use super::terminal::Terminal;
 use causeway_test_mesh::{SOON, wait_until, within};
 use std::time::Duration;
@@ -127,6 +127,31 @@ fn changes() {
 #[test]
 fn disaster_recovery() {
     follow("docs/disaster-recovery.md");
+}
+
+#[test]
+fn disaster_recovery_in_a_federation() {
+    let Some(mut terminal) = Terminal::after_getting_started("lost_admitter") else { return };
+    let setup = loopback_commands("docs/federation.md");
+    for command in setup.iter().take_while(|command| !command.text.contains("promote")) {
+        terminal.run(command);
+    }
+    for command in marked_commands("docs/disaster-recovery.md", "reconnect") {
+        terminal.run(&command);
+    }
+    for gateway in ["--name iad-1", "--name iad-2"] {
+        terminal.job(gateway).kill();
+    }
+    for context in ["lhr", "phx"] {
+        terminal.mesh.wait_member(context, "iad", "down");
+    }
+    for command in marked_commands("docs/disaster-recovery.md", "takeover") {
+        terminal.run(&command);
+    }
+    wait_until(SOON, "phx drops iad", || {
+        let federation = terminal.mesh.json(&["federation", "list", "--context", "phx"]);
+        federation["members"].as_array().unwrap().iter().all(|member| member["cluster"] != "iad")
+    });
 }
 
 #[test]
