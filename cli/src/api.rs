@@ -213,7 +213,7 @@ impl AdminClient {
         send(&newer)
     }
 
-    /// What the context file now has for `address`. Gateways rewrite it when the credential changes.
+    /// What the context file now has for `address`. Gateways keep it up to date.
     fn stored_credential(&self, address: &str) -> Option<String> {
         let file = ContextFile::read(&self.access.path).ok()?;
         let is_listed = file.admin == address || file.also.iter().any(|other| other == address);

@@ -28,7 +28,6 @@ CONCURRENT: list[Test] = [
     applications.redis,
     network_policies.network_policy,
     access.access,
-    changes.changes,
     outages.late_service,
     pods.probes,
     pods.settings,
@@ -48,6 +47,7 @@ EXCLUSIVE: list[Test] = [
     outages.stopped_sidecar,
     outages.state_secret,
     outages.large_backup,
+    changes.changes,
     teams.noisy_namespace,
     disruptions,
 ]

@@ -3,9 +3,9 @@
 import json
 
 from harness.api import Object
-from harness.cluster import NAME
+from harness.cluster import NAME, ROOT, kubectl
 from harness.namespace import GROUPS, Namespace
-from harness.tasks import run
+from harness.tasks import StepFailed, run
 from harness.trial import Trial
 from harness.workload import DENIED, MESH
 
@@ -17,11 +17,15 @@ def kubectl_output(ns: Namespace, *arguments: str, stdin: str = "") -> str:
 
 def preview(ns: Namespace, kind: str, name: str, spec: Object) -> str:
     body = {"apiVersion": GROUPS[kind], "kind": kind, "metadata": {"name": name}, "spec": spec}
-    return kubectl_output(ns, "apply", "--dry-run=server", "-f", "-", stdin=json.dumps(body))
+    output = kubectl_output(ns, "apply", "--dry-run=server", "-f", "-", stdin=json.dumps(body))
+    if "(server dry run)" not in output:
+        raise StepFailed(output)
+    return output
 
 
 def changes(test: Trial) -> None:
     """kubectl warns about the calls that a change would stop, and `undo` prints the way back."""
+    kubectl("apply", "--server-side", "-f", run(ROOT / "tests/kubernetes/gateway-api").strip())
     ns = test.namespace()
     ns.service("db")
     ns.pod("db", 2)

@@ -88,9 +88,11 @@ pub(super) async fn select(
             tracing::warn!(cluster = %sender, "invalid statement from a member; update ignored");
             break;
         }
+        // A restore may have lost this cluster's own takeover.
+        let is_own = statement.content.signer.key == signer.key.public;
         let accepted = match takeovers {
-            Takeovers::Confirmed => roster.accept(statement),
-            Takeovers::All => roster.accept_confirmed(statement),
+            Takeovers::Confirmed if !is_own => roster.accept(statement),
+            Takeovers::Confirmed | Takeovers::All => roster.accept_confirmed(statement),
         };
         match accepted {
             Ok(()) => new.push(signer.prepare(statement.clone())),

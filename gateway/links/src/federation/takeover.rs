@@ -7,7 +7,6 @@ use causeway_api::LinkState;
 use causeway_catalog::{CommandRefusal, FederationMember, RecordStatements, StatementCause};
 use causeway_gateway_state::GatewayState;
 use causeway_model::ClusterName;
-use causeway_runtime::clock::unix_now;
 
 /// Accepts the member `cluster` as an admitter, without an admitter's decision. If that is this
 /// cluster, also tells the other members, each of which must confirm it too.
@@ -45,7 +44,7 @@ pub async fn confirm_takeover(
         let confirmation = RecordStatements { statements: Vec::new(), cause, takeovers };
         return commit(&state.replica, by, confirmation).await;
     }
-    let draft = roster.draft_takeover(successor.id, unix_now());
+    let draft = roster.draft_takeover(successor.id);
     let statement = MemberSigner::of(&state.replica)?.sign(draft)?;
     record_own(&state.replica, by, cause, vec![statement]).await
 }

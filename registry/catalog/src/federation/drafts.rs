@@ -40,10 +40,17 @@ impl Roster {
         self.draft(signer, at, StatementBody::Leave { keeps: self.decisions_of(signer) })
     }
 
-    /// The statement with which `signer` makes itself an admitter.
-    pub fn draft_takeover(&self, signer: MemberId, at: u64) -> Statement {
-        let (authority, decision) = (StatementId::default(), MemberDecision::Promote);
-        self.draft(signer, at, StatementBody::Decide { authority, member: signer, decision })
+    /// The statement with which `signer` makes itself an admitter. It has no time, so a cluster
+    /// that repeats it after a restore signs the one that the others have already confirmed.
+    pub fn draft_takeover(&self, signer: MemberId) -> Statement {
+        let signed = self.log.iter().filter(|statement| statement.content.signer == signer);
+        let earlier = signed.filter(|statement| statement.content.is_takeover()).count();
+        let body = StatementBody::Decide {
+            authority: StatementId::default(),
+            member: signer,
+            decision: MemberDecision::Promote,
+        };
+        Statement { federation: self.id, signer, nonce: earlier as u64, at: 0, body }
     }
 
     /// The statement with which `signer` applies `change` to `member`.

@@ -139,7 +139,7 @@ fn a_removed_founder_cannot_annul_its_admissions_by_leaving() {
 #[test]
 fn a_takeover_counts_only_where_it_is_confirmed_and_only_once() {
     let mut successor = three();
-    let takeover = signed(successor.draft_takeover(id(3), NOW));
+    let takeover = signed(successor.draft_takeover(id(3)));
     successor.accept_confirmed(&takeover).unwrap();
     decide(&mut successor, 3, 1, RosterChange::Remove);
     let mut other = three();
@@ -152,8 +152,15 @@ fn a_takeover_counts_only_where_it_is_confirmed_and_only_once() {
     exchange(&mut other, &mut successor);
     assert_eq!(members(&other), [2, 3]);
     decide(&mut other, 2, 3, RosterChange::Demote);
-    let again = signed(other.draft_takeover(id(3), NOW));
+    let again = signed(other.draft_takeover(id(3)));
     assert_eq!(other.accept(&again), Err(StatementError::NotAdmitter));
+}
+
+#[test]
+fn a_takeover_that_is_repeated_after_a_restore_is_the_same_statement() {
+    let mut later = three();
+    decide(&mut later, 1, 2, RosterChange::Demote);
+    assert_eq!(three().draft_takeover(id(3)), later.draft_takeover(id(3)));
 }
 
 #[test]

@@ -393,6 +393,16 @@ async fn a_refused_registration_is_reported_and_retried_if_transient() {
 
     *world.refuse.lock().unwrap() = refusal("ports-differ");
     sidecar.control.drain();
+    until("the later refusal is known", || sidecar.state().error.is_some()).await;
+    assert_eq!(sidecar.state().registration_error, None, "a running sidecar does not exit");
+    sidecar.stop().await;
+
+    let world = World::new("iad.mesh");
+    let gateway = FakeGateway::start(&world, 1, "127.0.0.1:0");
+    *world.refuse.lock().unwrap() = refusal("ports-differ");
+    let joined =
+        join(config(Some(world.token(&[gateway.addr], &["web.shop"])), None)).await.unwrap();
+    let sidecar = Sidecar::start(joined);
     until("the mistake is known", || sidecar.state().registration_error.is_some()).await;
     let error = sidecar.state().registration_error.unwrap();
     assert_eq!(error.reason.as_str(), "ports-differ");
