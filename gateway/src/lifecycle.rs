@@ -164,6 +164,7 @@ impl Gateway {
         let tasks = &state.tasks;
         Box::pin(defaults::apply_at_start(&state.replica)).await;
         let wait_file = config.wait_file.as_deref().filter(|file| wait_file::is_present(file));
+        state.status.set_wait_file(wait_file.map(Into::into));
         tasks.spawn_critical(
             "gateways of the cluster",
             cluster_peers::run_dialer(state.clone(), peers.clone()),
@@ -209,6 +210,7 @@ impl Gateway {
             if tasks.token().run_until_cancelled(deleted).await.is_none() {
                 return Ok(self);
             }
+            state.status.set_wait_file(None);
             state.replica.reset_uptime();
             self.start_connections(peers);
         }

@@ -14,6 +14,7 @@ use crate::api::AdminClient;
 use crate::context::AdminContext;
 use crate::output::{self, TextTable};
 use anyhow::Result;
+use causeway_api::check::WAIT_FILE_CHECK;
 use causeway_api::{CheckResult, CheckState};
 use finding::CheckBuilder;
 use std::path::PathBuf;
@@ -103,12 +104,16 @@ fn run_checks(access: AdminContext) -> Vec<CheckResult> {
     let (seen, status) = admin::check(&api);
     checks.extend(seen);
     if let Some(status) = status {
-        if is_forwarded {
-            checks.push(link_addresses::check(&api, &status));
-        } else {
-            checks.extend(udp::check(api.access(), &status));
+        let of_gateway = api.get::<Vec<CheckResult>>("/v1/check");
+        // Such a gateway answers no handshake.
+        let is_waiting = of_gateway.iter().flatten().any(|check| check.name == WAIT_FILE_CHECK);
+        if !is_waiting {
+            match is_forwarded {
+                true => checks.push(link_addresses::check(&api, &status)),
+                false => checks.extend(udp::check(api.access(), &status)),
+            }
         }
-        match api.get::<Vec<CheckResult>>("/v1/check") {
+        match of_gateway {
             Ok(gateway_checks) => checks.extend(gateway_checks),
             Err(error) => {
                 checks.push(CheckBuilder::new("gateway's own checks").failed_with(&error))

@@ -84,11 +84,11 @@ impl Args {
         output::note(&describe(&restored.contents));
         output::note(&format!(
             "# start it: causeway gateway --cluster {} --data-dir {} --region REGION --zone ZONE \
-             --listen IP:7443 --admin IP:7444",
+             --listen IP:7443 --admin IP:7444 --defaults {}",
             restored.cluster,
-            data_dir.display()
+            data_dir.display(),
+            restored.contents.defaults
         ));
-        output::note("# add the --defaults that the cluster had, or it switches to 0.2");
         output::note(
             "# later changes are lost, also revocations: then run `causeway diagnose`, and revoke \
              again what you had revoked",

@@ -133,7 +133,7 @@ pub fn local_causes(state: &GatewayState) -> Vec<DiagnosedCause> {
 fn check_network(state: &GatewayState, now: Instant) -> CheckFindings {
     let mut found = CheckFindings::default();
     // Forwarders hold no links and leave the monitoring to gateways.
-    if state.replica.node.role() == GatewayRole::Gateway {
+    if state.replica.node.role() == GatewayRole::Gateway && state.status.wait_file().is_none() {
         check_siblings(state, now, &mut found);
         link_view::check(state, now, &mut found);
     }

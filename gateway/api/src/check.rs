@@ -20,6 +20,9 @@ pub struct CheckResult {
     pub fix: Option<String>,
 }
 
+/// The name of the check that fails while a gateway serves only the admin API.
+pub const WAIT_FILE_CHECK: &str = "wait-file";
+
 /// A passed check.
 pub fn ok(name: impl Into<String>, seen: impl Into<String>) -> CheckResult {
     CheckResult {

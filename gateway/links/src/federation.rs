@@ -36,13 +36,12 @@ pub(crate) fn start(state: &GatewayState) {
     if state.replica.node.role() == GatewayRole::Forwarder {
         return;
     }
-    let replica = state.replica.clone();
-    let links = state.links.clone();
+    let gateway = state.clone();
     let stop = state.tasks.token();
     state.tasks.spawn_critical("federation", async move {
         tokio::select! {
-            () = Box::pin(intake::run(&replica, &links.statements)) => {}
-            () = Box::pin(profile::run(&replica)) => {}
+            () = Box::pin(intake::run(&gateway)) => {}
+            () = Box::pin(profile::run(&gateway.replica)) => {}
             () = stop.cancelled() => {}
         }
     });

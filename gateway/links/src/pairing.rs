@@ -165,8 +165,9 @@ pub(crate) async fn connect_to_inviter(
     let tls = client_config(rule, state.replica.node.bundles(), None, alpn::LINK)?;
     // While a link is broken, either side may send the other's packets through a tunnel that the
     // other does not recognize. That does not affect a socket of its own.
+    // The link may be with an earlier cluster of that name, at the same addresses.
     let is_reconnect =
-        state.replica.catalog().link_by_id(core.cluster_id).is_some_and(|link| link.federated);
+        state.replica.catalog().link(&core.cluster).is_some_and(|link| link.federated);
     let connect = |addr: SocketAddr| {
         let cluster = core.cluster_id;
         let tls = tls.clone();

@@ -526,7 +526,7 @@ refusals! {
 
     /// The cluster is already in a federation.
     "this cluster is already a member of federation {name}: first run `causeway federation \
-     leave`" =>
+     leave`, or add --reconnect to repair its links" =>
     ReasonCode::FederationExists, FederationExists {
         /// The federation.
         name: Label,

@@ -60,6 +60,7 @@ impl FederationInviteArgs {
         let until = relative(created.expires_at, SystemTime::now());
         output::note(&format!("# invitation {} for {invitees}, valid until {until}", created.id));
         output::note("# in each new cluster: causeway federation join - < FILE");
+        output::note("# a member that has lost its links adds --reconnect");
         output::print(&created.token)
     }
 }

@@ -8,6 +8,7 @@ use causeway_api::text::pluralize;
 use causeway_catalog::{
     Catalog, CommandName, FederationMember, FederationRecord, MemberDeparture, MemberStanding,
 };
+use causeway_gateway_state::GatewayState;
 use causeway_model::ClusterName;
 use causeway_runtime::clock::unix_now;
 
@@ -44,6 +45,27 @@ pub(super) fn check(catalog: &Catalog, found: &mut CheckFindings) {
     for MembershipProblem { reason, cluster, cause, fix } in problems {
         let at = location(LocationKind::Cluster, &cluster, &cluster);
         found.add(reason, &at, warning(&name, &seen, cause, fix));
+    }
+}
+
+/// Reports the takeovers that this gateway has received, and that this cluster ignores.
+pub(super) fn check_takeovers(state: &GatewayState, found: &mut CheckFindings) {
+    let catalog = state.replica.catalog();
+    let Some(FederationRecord { roster, .. }) = catalog.federation() else { return };
+    let signers = state.links.unconfirmed_takeovers.lock().clone();
+    let members = signers.iter().filter_map(|id| roster.member(id));
+    for member in members.filter(|member| member.is_current() && !member.is_admitter()) {
+        let name = &member.cluster.name;
+        let why = format!(
+            "{name} has made itself an admitter. This cluster has not confirmed that, or has lost \
+             the confirmation in a restore, so it stays linked with members that {name} has removed"
+        );
+        let fix = format!(
+            "ask its operators why; if you confirm it, run `causeway federation promote {name} \
+             --takeover`"
+        );
+        let check = warning(format!("takeover by {name}"), "not confirmed", why, fix);
+        found.add(Reason::UnconfirmedTakeover, &location(LocationKind::Cluster, name, name), check);
     }
 }
 

@@ -76,7 +76,7 @@ fn takeover(federation: &FederationRecord, lost: &FederationMember) -> Option<St
     let others = federation.roster.members().filter(|member| member.id != lost.id);
     let successor = others.map(|member| &member.cluster.name).min()?;
     is_only_admitter(federation, lost).then(|| {
-        format!("`causeway federation promote {successor} --takeover` in every other member")
+        format!("`causeway federation promote {successor} --takeover` in every remaining member")
     })
 }
 

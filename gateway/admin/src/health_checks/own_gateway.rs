@@ -2,10 +2,12 @@
 
 use super::findings::{CheckFindings, local, set_age};
 use super::{
-    Reason, certificates, company_ca, disk, host, refused_sidecars, rejected_objects, restores,
+    Reason, certificates, company_ca, disk, federation, host, refused_sidecars, rejected_objects,
+    restores,
 };
 use crate::scope::NamespaceScope;
 use causeway_api::LocationKind;
+use causeway_api::check::{WAIT_FILE_CHECK, failed};
 use causeway_api::diagnosis::CauseLocation;
 use causeway_gateway_state::{ClusterReplica, GatewayState};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -36,6 +38,13 @@ pub(crate) fn check(state: &GatewayState) -> CheckFindings {
     rejected_objects::check(state, &NamespaceScope::default(), &mut found);
     restores::check_denials(state, &mut found);
     refused_sidecars::check(state, &mut found);
+    federation::check_takeovers(state, &mut found);
+    if let Some(file) = state.status.wait_file() {
+        let why = "until it is deleted, this gateway accepts no sidecars, gateways or links";
+        let fix = format!("apply your documents, and then delete {}", file.display());
+        let check = failed(WAIT_FILE_CHECK, file.display().to_string(), why, fix);
+        found.add(Reason::WaitingGateway, &here, check);
+    }
 
     let paths = state.forwarder.paths().into_iter();
     let routes: Vec<_> =

@@ -32,6 +32,7 @@ macro_rules! reasons {
 }
 
 reasons! {
+    WaitingGateway = "waiting-gateway", Mesh, "waits until its wait-file is deleted";
     FullDisk = "full-disk", Mesh, "is running out of disk space";
     FailingDisk = "failing-disk", Mesh, "has a slow or failing disk";
     WrongClock = "wrong-clock", Mesh, "has a clock that differs from the others";
@@ -105,6 +106,7 @@ reasons! {
     PolicyBypass = "policy-bypass", Policy, "has access policies that can be bypassed";
     RemovedMemberLinked = "removed-member-linked", Policy,
         "was removed from the federation but is still linked";
+    UnconfirmedTakeover = "unconfirmed-takeover", Policy, "is an unconfirmed admitter";
     DisputedMember = "disputed-member", Policy, "may be a member in only part of the federation";
     NoAdmitter = "no-admitter", Policy, "is in a federation without an admitter";
     StalledRotation = "stalled-rotation", Mesh, "has a root rotation that makes no progress";

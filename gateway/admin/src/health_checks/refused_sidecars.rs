@@ -57,6 +57,7 @@ pub(super) fn check(state: &GatewayState, found: &mut CheckFindings) {
         found.add(Reason::UntrustedRoot, &at, warning("trusted roots", seen, why, fix));
     } else if restored_for.is_some_and(|age| age > REATTACH_TIME)
         && lost.is_empty()
+        && state.status.wait_file().is_none()
         && catalog.services().any(|service| !service.identities.is_empty())
         && has_no_workloads(state)
     {

@@ -3,12 +3,12 @@
 use super::recording::record_received;
 use super::signing::{MemberSigner, is_authentic};
 use crate::LinkError;
-use causeway_catalog::{Roster, VerifiedStatement};
-use causeway_gateway_state::ClusterReplica;
-use causeway_gateway_state::statement_inbox::{SenderStatements, StatementInbox};
+use causeway_catalog::{FederationRecord, Roster, VerifiedStatement};
+use causeway_gateway_state::statement_inbox::SenderStatements;
 use causeway_gateway_state::token_bucket::DebtBucket;
+use causeway_gateway_state::{ClusterReplica, GatewayState};
 use causeway_model::ClusterName;
-use causeway_model::federation::SignedStatement;
+use causeway_model::federation::{MemberId, SignedStatement};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -30,7 +30,9 @@ pub(super) enum Takeovers {
 }
 
 /// Runs until it is dropped.
-pub(super) async fn run(replica: &ClusterReplica, inbox: &StatementInbox) {
+pub(super) async fn run(state: &GatewayState) {
+    let replica = &state.replica;
+    let inbox = &state.links.statements;
     let mut writes = DebtBucket::new(WRITE_INTERVAL, WRITE_BURST);
     loop {
         inbox.wait().await;
@@ -52,7 +54,34 @@ pub(super) async fn run(replica: &ClusterReplica, inbox: &StatementInbox) {
             }
             sleep(WRITE_INTERVAL).await;
         }
+        note_unconfirmed_takeovers(state, &received);
     }
+}
+
+/// Remembers them for `diagnose`. A restore may have lost the confirmation.
+fn note_unconfirmed_takeovers(
+    state: &GatewayState,
+    received: &BTreeMap<ClusterName, SenderStatements>,
+) {
+    let catalog = state.replica.catalog();
+    let Some(FederationRecord { roster, .. }) = catalog.federation() else { return };
+    let mut signers = state.links.unconfirmed_takeovers.lock().clone();
+    let is_ordinary = |id: &MemberId| {
+        roster.member(id).is_some_and(|member| member.is_current() && !member.is_admitter())
+    };
+    for statement in received.values().flat_map(|queue| &queue.statements) {
+        let signer = statement.content.signer;
+        if statement.content.is_takeover()
+            && !signers.contains(&signer)
+            && is_ordinary(&signer)
+            && roster.log().get(&statement.id).is_none()
+            && is_authentic(statement)
+        {
+            signers.insert(signer);
+        }
+    }
+    signers.retain(is_ordinary);
+    *state.links.unconfirmed_takeovers.lock() = signers;
 }
 
 async fn record(
@@ -110,7 +139,7 @@ mod tests {
     use causeway_catalog::RosterChange;
     use causeway_identity::MemberKey;
     use causeway_model::ClusterLabels;
-    use causeway_model::federation::{MemberId, Statement, StatementBody, StatementId};
+    use causeway_model::federation::{Statement, StatementBody, StatementId};
 
     #[tokio::test]
     async fn only_what_its_signer_signed_is_recorded() {

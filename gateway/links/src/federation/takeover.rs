@@ -31,9 +31,14 @@ pub async fn confirm_takeover(
                 matches!(crate::link_state(state, link).0, LinkState::Up | LinkState::Paused)
             })
     };
-    if let Some(admitter) = roster.members().filter(|one| one.is_admitter()).find(is_available) {
+    // The lost admitter may have returned after a takeover that other members have confirmed.
+    let has_happened = state.links.unconfirmed_takeovers.lock().contains(&successor.id);
+    if !has_happened
+        && let Some(admitter) = roster.members().filter(|one| one.is_admitter()).find(is_available)
+    {
         let cause = format!(
-            "admitter {} is available; run `causeway federation promote {cluster}` there",
+            "admitter {} is available; run `causeway federation promote {cluster}` there, or, if \
+             it has just failed, wait until `causeway link list` shows its link as down",
             admitter.cluster.name
         );
         return Err(CommandRefusal::MembershipConflict { cause }.into());

@@ -1,6 +1,7 @@
 //! What a registry contains, for an operator who restores it.
 
 use causeway_catalog::{Catalog, TokenKind};
+use causeway_model::Defaults;
 
 /// The secrets of a registry that are accepted now. A restore undoes their later revocation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -35,6 +36,8 @@ pub struct BackupContents {
     pub access_policies: usize,
     /// The number of routes.
     pub routes: usize,
+    /// The cluster's `defaults` setting.
+    pub defaults: Defaults,
     /// The linked clusters.
     pub links: Vec<String>,
     /// What can be used to get in.
@@ -47,6 +50,7 @@ impl BackupContents {
             services: catalog.services().count(),
             access_policies: catalog.access_policies_after(None).count(),
             routes: catalog.routes_after(None).count(),
+            defaults: catalog.defaults(),
             links: catalog.links().map(|link| link.peer.name.to_string()).collect(),
             secrets: ValidCredentials::of(catalog, u64::MAX, now),
         }

@@ -11,6 +11,7 @@ use causeway_catalog::{Catalog, LinkRecord};
 use causeway_links::{
     EndpointCache, Exporter, ImportChange, ImportRules, PeerImports, RefusedOffer,
 };
+use causeway_model::federation::MemberId;
 use causeway_model::{
     ClusterId, ClusterName, Epoch, EvacuatedShare, EvacuatedShares, NodeId, Revision, ServiceName,
 };
@@ -45,6 +46,8 @@ pub struct LinkTable {
     descriptions: Mutex<DescriptionStore>,
     /// By the cluster that has reported them. They outlast the link.
     pre_restore_denials: Mutex<BTreeMap<ClusterName, Arc<PreRestoreDenials>>>,
+    /// The members whose takeover has arrived without a confirmation.
+    pub unconfirmed_takeovers: Mutex<BTreeSet<MemberId>>,
     /// What this gateway's sidecars need from them.
     pub demand: Arc<RemoteDemand>,
     /// Link health reports for the other gateways of this cluster.
@@ -59,6 +62,7 @@ impl LinkTable {
             peers: Mutex::default(),
             descriptions: Mutex::default(),
             pre_restore_denials: Mutex::default(),
+            unconfirmed_takeovers: Mutex::default(),
             demand: Arc::new(RemoteDemand::new(changes.clone())),
             pair_reports: PairReportBus::default(),
             statements: StatementInbox::default(),

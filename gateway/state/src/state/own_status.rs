@@ -6,7 +6,9 @@ use causeway_forwarder::Forwarder;
 use causeway_model::{HostPort, Revision};
 use causeway_runtime::Drain;
 use causeway_wire::peer::GatewayStatus;
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
@@ -21,6 +23,7 @@ pub struct OwnStatus {
     pub disk: Arc<DiskMonitor>,
     /// External address of the admin API, once it is served.
     pub admin: OnceLock<HostPort>,
+    wait_file: Mutex<Option<PathBuf>>,
 }
 
 impl OwnStatus {
@@ -34,6 +37,7 @@ impl OwnStatus {
         Self {
             disk: Arc::new(DiskMonitor::new(replica.node.dirs())),
             admin: OnceLock::new(),
+            wait_file: Mutex::default(),
             replica,
             forwarder,
             drain,
@@ -42,8 +46,21 @@ impl OwnStatus {
         }
     }
 
+    /// The file whose deletion this gateway waits for before it accepts connections.
+    pub fn wait_file(&self) -> Option<PathBuf> {
+        self.wait_file.lock().clone()
+    }
+
+    /// Sets the result of [`Self::wait_file`].
+    pub fn set_wait_file(&self, file: Option<PathBuf>) {
+        *self.wait_file.lock() = file;
+    }
+
     /// Every reason why this gateway is not ready, as `what: why`. Empty if it is ready.
     pub fn readiness_blockers(&self) -> Vec<String> {
+        if let Some(file) = self.wait_file() {
+            return vec![format!("wait-file: waiting until {} is deleted", file.display())];
+        }
         let inputs = ReadinessInputs {
             tables: !self.forwarder.is_ready(),
             stopping: self.drain.is_draining(),

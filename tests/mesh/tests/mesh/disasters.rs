@@ -66,6 +66,29 @@ fn a_member_follows_a_takeover_only_once_it_confirms_it() {
     assert_eq!(fleet.member(PHX, LHR)["admitter"], true);
 }
 
+#[test]
+fn a_restore_that_loses_the_confirmation_of_a_takeover_is_reported() {
+    let mut fleet = Fleet::start("lost-confirmation");
+    let takeover = "federation promote lhr --takeover";
+    fleet.sites[IAD].cluster.gateways[0].process.kill();
+    for site in [LHR, PHX] {
+        wait_until(SOON, "it accepts the takeover", || fleet.run(site, takeover).code == Some(0));
+    }
+    fleet.run(LHR, "federation remove iad").ok();
+    fleet.sites[IAD].cluster.gateways[0].restart();
+    let phx = &mut fleet.sites[PHX];
+    let ip = phx.cluster.gateways[0].ip;
+    destroy(&mut phx.cluster);
+    phx.cluster.restore_at(ip, &phx.backups[0].file, &phx.backups[0].seal_key);
+
+    fleet.mesh.wait_member("phx", "iad", "up");
+    wait_until(SOON, "phx reports it", || {
+        fleet.json(PHX, "diagnose").to_string().contains(takeover)
+    });
+    fleet.run(PHX, takeover).ok();
+    wait_until(SOON, "phx removes iad again", || fleet.member(PHX, IAD).is_null());
+}
+
 /// `HISTORIES` sets their number, and `HISTORY` repeats the one with that seed.
 #[test]
 #[ignore = "slow: run by .ci/slow"]

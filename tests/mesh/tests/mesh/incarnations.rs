@@ -182,6 +182,10 @@ fn sidecars_never_get_the_policies_that_were_replaced_while_a_gateway_waited() {
         assert!(!echoes(job.addr(PAY)));
     }
     assert_eq!(workloads(), 0);
+    for command in ["diagnose", "check", "status"] {
+        let output = mesh.run(&[command, "--context", "iad"]).stdout;
+        assert!(output.contains("wait-file") && !output.contains("open UDP port"), "{output}");
+    }
     allow(&mesh, &["web"]);
     fs::remove_file(&file).unwrap();
     gateway.wait_ready();

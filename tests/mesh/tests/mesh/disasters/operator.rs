@@ -9,6 +9,9 @@ const RECOVERY_TIME: Duration = Duration::from_secs(90);
 /// How long a cause must last before the operator acts on it, or acts on it again.
 const PATIENCE: Duration = Duration::from_secs(4);
 const POLL_INTERVAL: Duration = Duration::from_millis(1500);
+/// The causes whose remedies are commands.
+const WITH_COMMANDS: [&str; 5] =
+    ["link-down", "unlinked-member", "unconfirmed-takeover", "lost-denial", "lost-service"];
 
 fn causes(fleet: &Fleet, site: usize) -> Vec<Value> {
     fleet.json(site, "diagnose")["causes"].as_array().cloned().unwrap_or_default()
@@ -69,7 +72,7 @@ fn follow(fleet: &mut Fleet, site: usize, reason: &str, remedy: &str) {
     if remedy.contains("`causeway federation join` with a new invitation") {
         join_again(fleet, site);
     }
-    if !matches!(reason, "link-down" | "unlinked-member" | "lost-denial" | "lost-service") {
+    if !WITH_COMMANDS.contains(&reason) {
         return;
     }
     let mut sentences = remedy.split(". ").filter(|sentence| sentence.contains("run `"));
@@ -122,11 +125,12 @@ fn run_commands(fleet: &Fleet, site: usize, sentence: &str) {
     let parts: Vec<_> = sentence.split('`').collect();
     let subject = named(sentence);
     let mut invitation = String::new();
+    let mut inviter = site;
     for (index, command) in parts.iter().enumerate().skip(1).step_by(2) {
         let line = command.strip_prefix("causeway ").unwrap();
         let mut later = parts[index + 1..].iter().step_by(2);
         let sites: Vec<usize> = match later.find_map(|text| text.strip_prefix(" in ")) {
-            Some(place) if place.starts_with("every other member") => {
+            Some(place) if place.starts_with("every remaining member") => {
                 (0..NAMES.len()).filter(|other| Some(*other) != subject).collect()
             }
             Some(place) if place.starts_with("an admitter") => {
@@ -144,7 +148,14 @@ fn run_commands(fleet: &Fleet, site: usize, sentence: &str) {
             let output = fleet.run(at, &typed);
             let error = output.stderr.lines().find(|line| line.starts_with("error"));
             println!("{}: {}$ {line} {}", fleet.name, NAMES[at], error.unwrap_or_default());
+            let remove = format!("federation remove {}", NAMES[at]);
+            if line.starts_with("federation join") && output.stderr.contains(&remove) {
+                println!("{}: {}$ {remove}, as the error says", fleet.name, NAMES[inviter]);
+                fleet.run(inviter, &remove);
+                fleet.run(at, &typed);
+            }
             invitation = output.stdout.trim().to_owned();
+            inviter = at;
         }
     }
 }
