@@ -102,8 +102,9 @@ impl Args {
         for (index, (context, api)) in clusters.iter().enumerate() {
             self.print(&format!("# {context}"))?;
             let applied = self.apply(api, sources, request).map_err(|error| {
-                let names = |part: &[(&str, _)]| {
-                    output::list(&Vec::from_iter(part.iter().map(|(name, _)| name.to_string())))
+                let names = |part: &[(&str, _)]| match part {
+                    [] => "none".to_owned(),
+                    _ => Vec::from_iter(part.iter().map(|(name, _)| *name)).join(","),
                 };
                 let done = names(&clusters[..index]);
                 let rest = names(&clusters[index + 1..]);

@@ -3,15 +3,19 @@
 use super::documents::{self, FileArgs, SourceDocument, resource_label};
 use super::get::{ResourceArg, UrlSegment, resource_name};
 use super::usage_error;
-use crate::api::AdminClient;
+use crate::api::{AdminClient, AdminRequest};
 use crate::context::ClusterArgs;
 use crate::error::CliError;
 use crate::output;
 use anyhow::Result;
-use causeway_api::{ApplyRequest, ResourceRef};
+use causeway_api::{AppliedDocument, ApplyRequest, ResourceRef};
 use causeway_documents::stored_kinds;
 use causeway_model::ReasonCode;
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+/// The kinds of which several documents decide about a call together.
+const COMBINED_KINDS: [&str; 3] = ["AccessPolicy", "EgressPolicy", "Route"];
 
 const AFTER_HELP: &str = "With -f, the resources named in the documents are deleted kind by kind, \
     from the last that `causeway explain` lists to the first. Only the kind and name of each \
@@ -56,9 +60,14 @@ impl Args {
         if self.dry_run {
             return preview(&api, subjects);
         }
+        let deleted = delete_together(&api, &subjects);
         let mut failed = Vec::new();
-        for (kind, name) in &subjects {
-            match api.delete(&format!("/v1/resources/{kind}/{name}")) {
+        for subject @ (kind, name) in &subjects {
+            let result = match deleted.contains(subject) {
+                true => Ok(()),
+                false => api.delete(&format!("/v1/resources/{kind}/{name}")),
+            };
+            match result {
                 Ok(()) => output::print(&format!("{} deleted", resource_label(kind, name)))?,
                 Err(error) => match error.downcast::<CliError>()? {
                     failure
@@ -73,6 +82,26 @@ impl Args {
         }
         outcome(failed, subjects.len())
     }
+}
+
+/// Deletes the policies and routes in one change, so that no call meets only a part of them.
+/// Returns those that it has deleted. The others get their own request, which reports the error.
+fn delete_together(api: &AdminClient, subjects: &[(String, String)]) -> BTreeSet<(String, String)> {
+    let combined = subjects.iter().filter(|(kind, _)| COMBINED_KINDS.contains(&kind.as_str()));
+    let delete: Vec<_> = combined.cloned().map(|(kind, name)| ResourceRef { kind, name }).collect();
+    let mut deleted = BTreeSet::new();
+    if delete.len() < 2 {
+        return deleted;
+    }
+    let note = |document: &AppliedDocument| {
+        deleted.insert((document.kind.clone(), document.name.clone()));
+        Ok(())
+    };
+    let request = AdminRequest::post("/v1/apply", &ApplyRequest { delete, ..Default::default() });
+    if let Ok(applied) = request.and_then(|request| documents::submit(api, &[], request, note)) {
+        deleted.extend(applied.documents.into_iter().map(|one| (one.kind, one.name)));
+    }
+    deleted
 }
 
 fn preview(api: &AdminClient, subjects: Vec<(String, String)>) -> Result<()> {

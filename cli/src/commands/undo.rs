@@ -1,17 +1,18 @@
 //! `causeway undo`: restores the versions that documents had before a change.
 
 use super::documents::{self, line, resource_label};
-use super::get::ResourceArg;
+use super::get::{ResourceArg, UrlSegment, resource_name};
 use super::history::{ChangeSelector, fetch};
 use super::query::QueryArgs;
 use super::usage_error;
-use crate::api::AdminRequest;
+use crate::api::{AdminClient, AdminRequest};
 use crate::error::CliError;
 use crate::output;
 use anyhow::{Context, Result};
 use causeway_api::{AppliedDocument, DocumentChange, ResourceRef, UndoRequest};
 use causeway_documents::kubernetes::to_object;
 use causeway_model::ReasonCode;
+use causeway_runtime::suggest::{closest_name, did_you_mean};
 
 const AFTER_HELP: &str = "A created document is deleted, and a changed or deleted one gets its \
     earlier version. The undo is a change of its own, so undoing a document twice repeats the \
@@ -26,6 +27,9 @@ pub(crate) struct Args {
     /// A revision from `causeway history`, or KIND/NAME for the latest change of that document
     #[arg(value_name = "CHANGE")]
     change: ChangeSelector,
+    /// The document's name, if CHANGE is a kind
+    #[arg(value_name = "NAME")]
+    name: Option<UrlSegment>,
     /// With KIND/NAME, its change in this revision
     #[arg(long, value_name = "N")]
     revision: Option<u64>,
@@ -41,18 +45,23 @@ pub(crate) struct Args {
 
 impl Args {
     pub(crate) fn run(&self) -> Result<()> {
-        let is_document = match (&self.change, self.revision) {
+        let mut change = self.change.clone();
+        if let ChangeSelector::Documents(which) = &mut change {
+            which.name = resource_name(which, self.name.as_ref())?;
+        }
+        let is_document = match (&change, self.revision) {
             (ChangeSelector::Documents(ResourceArg { name: Some(_), .. }), _) => true,
-            (ChangeSelector::Revision(_), None) => false,
+            (ChangeSelector::Revision(_), None) if self.name.is_none() => false,
             _ => return Err(usage_error("name one change: use REVISION or KIND/NAME")),
         };
         let api = self.query.api()?;
         let revision = self.revision.map(ChangeSelector::Revision);
-        let selectors: Vec<_> = revision.iter().chain([&self.change]).collect();
+        let selectors: Vec<_> = revision.iter().chain([&change]).collect();
         let changes = fetch(&api, &selectors, if is_document { 1 } else { MAX_CHANGES })?;
         let Some(first) = changes.first() else {
-            let failure =
-                CliError::new(ReasonCode::ChangeUnknown, "the history has no such change");
+            let hint = did_you_mean(closest_document(&api, &change)?.as_deref());
+            let message = format!("the history has no such change{hint}");
+            let failure = CliError::new(ReasonCode::ChangeUnknown, message);
             return Err(failure.fix("list the known ones with `causeway history`").into());
         };
         if first.from_kubernetes {
@@ -76,6 +85,18 @@ impl Args {
             undone.documents.iter().map(line).collect::<Vec<_>>().join("\n")
         })
     }
+}
+
+/// The name in the history that is most like the one in `change`.
+fn closest_document(api: &AdminClient, change: &ChangeSelector) -> Result<Option<String>> {
+    let ChangeSelector::Documents(ResourceArg { kind, name: Some(name) }) = change else {
+        return Ok(None);
+    };
+    let of_kind = ChangeSelector::Documents(ResourceArg { kind: kind.clone(), name: None });
+    let changes = fetch(api, &[&of_kind], MAX_CHANGES)?;
+    let name = name.to_string();
+    let others = changes.iter().map(|change| change.name.as_str()).filter(|other| *other != name);
+    Ok(closest_name(&name, others).map(str::to_owned))
 }
 
 /// YAML for `kubectl apply`. A Service's document has too little for its object.

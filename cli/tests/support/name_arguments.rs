@@ -74,6 +74,7 @@ pub(crate) static ARGUMENTS: &[(&str, &str, Argument)] = &[
     ("diff", "prune", New),
     ("history", "selector", existing("history servcie", "Service")),
     ("undo", "change", existing("undo exprot/orders.shop", "Export")),
+    ("undo", "name", existing("undo export orders.shpo", "orders.shop")),
     ("explain", "kind", existing("explain servcie", "Service")),
     (
         "policy test",

@@ -1,5 +1,6 @@
 //! Which calls a change of a document can affect.
 
+use causeway_catalog::Catalog;
 use causeway_model::{AccessPolicy, ClusterName, Route, ServiceName};
 use serde::Deserialize;
 use serde_json::Value;
@@ -46,6 +47,16 @@ impl ChangeScope {
             "EgressPolicy" => Self::Egress,
             _ => Self::None,
         }
+    }
+
+    /// Adds the backends of the other routes of its services, to which a change can move calls.
+    pub(crate) fn with_other_routes(mut self, catalog: &Catalog) -> Self {
+        if let Self::Route { parents, backends } = &mut self {
+            let routes = parents.iter().flat_map(|parent| catalog.routes_of(parent));
+            let rules = routes.flat_map(|(_, record)| &record.route.rules);
+            backends.extend(rules.flat_map(|rule| &rule.backend_refs).map(|to| to.name.clone()));
+        }
+        self
     }
 
     /// Whether the document names `service`, or a pattern for it.

@@ -21,6 +21,8 @@ const WINDOW_SECS: u32 = 60;
 const STEADY_SECS: u32 = 10;
 /// It must also have made this many calls in the time for which it has now been silent.
 const MIN_MISSING_CALLS: u64 = 10;
+/// Calls have stopped if this many were due, and too few for a verdict were made.
+const MIN_DUE_CALLS: u64 = 40;
 
 /// A caller of a service, or all of them.
 type CallGroup = (ServiceName, Option<(SpiffeId, ClusterId)>);
@@ -30,6 +32,8 @@ type CallGroup = (ServiceName, Option<(SpiffeId, ClusterId)>);
 pub(crate) enum ChangeVerdict {
     /// There are too few to tell.
     Unknown,
+    /// There are hardly any, although so many were due.
+    Stopped(u64),
     /// So many are no worse than before.
     Unharmed(u64),
     /// These are worse.
@@ -44,6 +48,8 @@ pub(crate) struct CallBaseline {
     linked: BTreeSet<ServiceName>,
     calls: BTreeMap<CallGroup, TrafficCounts>,
     seconds: u32,
+    /// The number of calls in the last [`STEADY_SECS`].
+    latest_calls: u64,
     /// Callers in other clusters whose service may be withdrawn. Their calls then fail there.
     steady: BTreeSet<CallGroup>,
     /// The destinations outside the mesh that were never refused.
@@ -57,7 +63,10 @@ impl CallBaseline {
         visible: NamespaceScope,
         changes: &[DocumentChange],
     ) -> Self {
-        let scope = |c: &DocumentChange| ChangeScope::of(&c.kind, &c.name, [&c.before, &c.after]);
+        let catalog = state.replica.catalog();
+        let scope = |c: &DocumentChange| {
+            ChangeScope::of(&c.kind, &c.name, [&c.before, &c.after]).with_other_routes(&catalog)
+        };
         let now = state.telemetry.now();
         let span = state.telemetry.store().span(WINDOW_SECS, now);
         let mut baseline = Self {
@@ -66,11 +75,14 @@ impl CallBaseline {
             linked: BTreeSet::new(),
             calls: BTreeMap::new(),
             seconds: span.seconds(),
+            latest_calls: 0,
             steady: BTreeSet::new(),
             outside: BTreeMap::new(),
         };
         baseline.linked = baseline.services_over_links(state, &span);
         baseline.calls = baseline.observe(state, &span);
+        let latest = state.telemetry.store().span(STEADY_SECS, now);
+        baseline.latest_calls = total_calls(&baseline.observe(state, &latest));
         baseline.steady = baseline.steady_remote_callers(state, &span);
         baseline.outside = baseline.observe_outside(state);
         baseline.outside.retain(|_, counts| counts.refused == 0);
@@ -172,7 +184,9 @@ impl CallBaseline {
         // single callers first, because they say more
         let (all, single): (Vec<_>, Vec<_>) = now.iter().partition(|(group, _)| group.1.is_none());
         let mut groups = single.iter().chain(&all);
-        let harm = groups.find_map(|(group, counts)| Some((*group, self.harm(group, counts)?)));
+        let harm = groups.find_map(|(group, counts)| {
+            Some((*group, describe_harm(self.expectation(group, &now), counts)?))
+        });
         if let Some((group, harm)) = harm.or_else(|| self.stopped(&now, span.seconds())) {
             let from = group.1.as_ref().map(|(caller, cluster)| {
                 format!(" from {} in {}", caller_name(caller), clusters.name(*cluster))
@@ -183,7 +197,7 @@ impl CallBaseline {
                 from.unwrap_or_default()
             ));
         }
-        let mut calls: u64 = all.iter().map(|(_, counts)| all_failures(counts).calls).sum();
+        let mut calls = total_calls(&now);
         for (key, counts) in self.observe_outside(state) {
             let Some(before) = self.outside.get(&key) else { continue };
             calls += counts.connections.saturating_sub(before.connections);
@@ -193,33 +207,42 @@ impl CallBaseline {
                 return ChangeVerdict::Worse(format!("{caller} is refused {host}:{port}"));
             }
         }
-        if calls < MIN_EVIDENCE { ChangeVerdict::Unknown } else { ChangeVerdict::Unharmed(calls) }
+        let due = self.latest_calls.saturating_mul(span.seconds().into()) / u64::from(STEADY_SECS);
+        if calls >= MIN_EVIDENCE {
+            ChangeVerdict::Unharmed(calls)
+        } else if due >= MIN_DUE_CALLS {
+            ChangeVerdict::Stopped(due)
+        } else {
+            ChangeVerdict::Unknown
+        }
     }
 
-    fn harm(&self, group: &CallGroup, counts: &TrafficCounts) -> Option<String> {
-        let earlier = self.calls.get(group).or_else(|| self.calls.get(&(group.0.clone(), None)));
-        let before = earlier.map(all_failures).unwrap_or_default();
-        let rate = |count: u64| count as f64 / before.calls.max(1) as f64;
-        let expected = Expectation {
-            failure_rate: rate(before.failed),
-            shed_rate: rate(before.shed),
-            p90_ms: before.p90_ms,
-            tolerance: f64::from(DEFAULT_ERROR_INCREASE) / 100.0,
+    /// For all callers of a service, it follows from those that call `now`. One that was always
+    /// denied is no regression when the others have finished.
+    fn expectation(
+        &self,
+        group: &CallGroup,
+        now: &BTreeMap<CallGroup, TrafficCounts>,
+    ) -> Expectation {
+        let (service, caller) = group;
+        let overall = self.calls.get(&(service.clone(), None));
+        // The callers of a service follow its total.
+        let members: Vec<_> = match caller {
+            Some(_) => now.get_key_value(group).into_iter().collect(),
+            None => now.range(group..).skip(1).take_while(|((of, _), _)| of == service).collect(),
         };
-        let now = all_failures(counts);
-        let CallSample { calls, failed, shed, p50_ms, .. } = now;
-        Some(match expected.errors(now).or_else(|| expected.overload(now))?.kind {
-            RegressionKind::Errors => {
-                let commonest = counts.failures.iter().max_by_key(|failure| failure.count);
-                let reason = commonest.map_or("no response", |failure| &failure.reason);
-                let percent = 100.0 * expected.failure_rate;
-                format!("failed: {failed} of {calls} ({reason}), against {percent:.0} % before")
-            }
-            RegressionKind::Shedding => format!("were shed: {shed} of {calls}"),
-            RegressionKind::Latency => {
-                format!("slowed down: half took {p50_ms} ms, against {} ms", before.p50_ms)
-            }
-        })
+        let total = now.get(group).map_or(0, |counts| all_failures(counts).calls).max(1);
+        let tolerance = f64::from(DEFAULT_ERROR_INCREASE) / 100.0;
+        let mut expected = Expectation { tolerance, ..Expectation::default() };
+        for (member, counts) in members {
+            let before = self.calls.get(member).or(overall).map(all_failures).unwrap_or_default();
+            let share = all_failures(counts).calls as f64 / total as f64;
+            let rate = |count: u64| count as f64 / before.calls.max(1) as f64;
+            expected.failure_rate += share * rate(before.failed);
+            expected.shed_rate += share * rate(before.shed);
+            expected.p90_ms = expected.p90_ms.max(before.p90_ms);
+        }
+        expected
     }
 
     /// A steady caller that has made no call in the last `seconds`.
@@ -244,6 +267,31 @@ impl CallBaseline {
         let group = self.steady.iter().find(has_stopped)?;
         Some((group, format!("stopped: about {} were due in {seconds} s", expected(group))))
     }
+}
+
+fn describe_harm(expected: Expectation, counts: &TrafficCounts) -> Option<String> {
+    let now = all_failures(counts);
+    let CallSample { calls, failed, shed, p50_ms, .. } = now;
+    Some(match expected.errors(now).or_else(|| expected.overload(now))?.kind {
+        RegressionKind::Errors => {
+            let commonest = counts.failures.iter().max_by_key(|failure| failure.count);
+            let reason = commonest.map_or("no response", |failure| &failure.reason);
+            let percent = 100.0 * expected.failure_rate;
+            format!("failed: {failed} of {calls} ({reason}), against {percent:.0} % before")
+        }
+        RegressionKind::Shedding => format!("were shed: {shed} of {calls}"),
+        RegressionKind::Latency => {
+            format!(
+                "slowed down: half took {p50_ms} ms, while nine in ten took up to {} ms before",
+                expected.p90_ms
+            )
+        }
+    })
+}
+
+fn total_calls(groups: &BTreeMap<CallGroup, TrafficCounts>) -> u64 {
+    let services = groups.iter().filter(|((_, caller), _)| caller.is_none());
+    services.map(|(_, counts)| all_failures(counts).calls).sum()
 }
 
 /// Unlike after an evacuation, a caller's unknown service or timeout may be the change's fault.

@@ -58,3 +58,18 @@ pub(crate) async fn add_guard(
     }
     next.run(request).await
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use causeway_catalog::{ChangeAll, ChangeIf, Precondition, RemoveRoute};
+
+    #[test]
+    fn only_a_removal_in_a_batch_needs_the_newest_format() {
+        let removal = RemoveRoute { name: "pay.shop".parse().unwrap() };
+        let change = ChangeIf::new(Precondition::Route(None), removal);
+        let guard = RollbackGuard(Some(FORMAT_OF_0_2));
+        assert!(guard.check(&change.clone().into_command()).is_ok());
+        assert!(guard.check(&ChangeAll { changes: vec![change] }.into()).is_err());
+    }
+}

@@ -11,6 +11,8 @@ pub const MAX_WATCH_SECONDS: u32 = 3600;
 pub const KUBERNETES_HEADER: &str = "causeway-kubernetes";
 /// What follows the author of such a change.
 pub const KUBERNETES_AUTHOR_SUFFIX: &str = " for Kubernetes";
+/// What precedes the author of a change when a watch undoes it.
+pub const WATCH_AUTHOR_PREFIX: &str = "watch of ";
 /// The request header that asks for status 428 instead of a change after which an earlier release
 /// cannot read the registry.
 pub const KEEP_ROLLBACK_HEADER: &str = "causeway-keep-rollback";
@@ -39,6 +41,10 @@ pub struct DocumentChange {
     pub before: Option<Value>,
     /// The new `spec`; null if it was deleted.
     pub after: Option<Value>,
+    /// What a deleted document had besides its spec, and an undo restores: when a route was
+    /// `created`, or the `identities` that may serve a service.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub status: Option<Value>,
 }
 
 /// Selects changes from the history.
@@ -91,6 +97,8 @@ pub enum ChangeWatchState {
     Kept,
     /// It stays, but there were too few calls to judge it.
     Unverified,
+    /// It stays, but the calls that it affects have stopped, or are not reported.
+    CallsStopped,
     /// Calls got worse, and the earlier versions are back.
     Undone,
     /// Calls got worse, and not all earlier versions could be restored.

@@ -5,6 +5,7 @@
 //! admin API executes the steps.
 
 mod decode;
+mod deleted_status;
 mod diff;
 mod encoded;
 mod federation_entry;
@@ -22,6 +23,7 @@ mod string_values;
 mod unset_fields;
 mod validation;
 
+pub use deleted_status::{restore_status, status_to_keep};
 pub use diff::diff_fields;
 pub use encoded::EncodedDocument;
 pub use federation_entry::FederationEntry;
@@ -33,6 +35,6 @@ pub use kinds::{
 pub use plan::{DocumentPlan, PlanContext, PlanStep, ResourceDeletion, StepAction};
 pub use plan_order::apply_order;
 pub use planner::{DocumentBatch, check_documents};
-pub use simulation::simulate;
+pub use simulation::{refused_deletion, simulate};
 pub use unset_fields::{UNSET_FIELD_RULE, first_unset_field, is_unset};
 pub use validation::ValidationReport;

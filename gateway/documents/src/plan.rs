@@ -79,7 +79,7 @@ impl PlanStep {
         was: Precondition,
         change: impl Into<ResourceChange>,
     ) -> Self {
-        Self { path, action: StepAction::Change(Box::new(ChangeIf { was, change: change.into() })) }
+        Self { path, action: StepAction::Change(Box::new(ChangeIf::new(was, change))) }
     }
 }
 

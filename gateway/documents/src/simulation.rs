@@ -3,22 +3,46 @@
 use crate::plan::{DocumentPlan, PlanContext, StepAction};
 use crate::plan_order::apply_order;
 use crate::validation::FieldErrors;
+use causeway_api::ApplyAction;
 use causeway_catalog::{Catalog, ChangeIf, Command, CommandRefusal};
 use causeway_model::Revision;
 use serde_json::Value;
 
 /// The catalog after `plans`, without the steps that need another cluster.
 pub fn simulate(context: &PlanContext, plans: &[DocumentPlan]) -> Catalog {
+    run_plans(context, plans, |_, _| {})
+}
+
+/// Why the registry would refuse a deletion among `plans`.
+pub fn refused_deletion(context: &PlanContext, plans: &[DocumentPlan]) -> Option<CommandRefusal> {
+    let mut first = None;
+    run_plans(context, plans, |plan, refusal| {
+        if plan.action == ApplyAction::Deleted {
+            first.get_or_insert(refusal);
+        }
+    });
+    first
+}
+
+fn run_plans(
+    context: &PlanContext,
+    plans: &[DocumentPlan],
+    mut on_refusal: impl FnMut(&DocumentPlan, CommandRefusal),
+) -> Catalog {
     let mut catalog = Catalog::clone(&context.catalog);
-    for step in apply_order(plans).into_iter().flat_map(|index| &plans[index].steps) {
-        let body = match &step.action {
-            StepAction::Change(change) => ChangeIf::clone(change).into(),
-            StepAction::Propose(command) => (**command).clone(),
-            StepAction::Accept { .. } | StepAction::Enter(_) => continue,
-        };
-        let command = Command { at: context.now, by: context.by.clone(), body };
-        // a refused step changes nothing, as in the registry
-        let _ = catalog.apply(Revision(catalog.revision().0 + 1), &command);
+    for plan in apply_order(plans).into_iter().map(|index| &plans[index]) {
+        for step in &plan.steps {
+            let body = match &step.action {
+                StepAction::Change(change) => ChangeIf::clone(change).into(),
+                StepAction::Propose(command) => (**command).clone(),
+                StepAction::Accept { .. } | StepAction::Enter(_) => continue,
+            };
+            let command = Command { at: context.now, by: context.by.clone(), body };
+            let revision = Revision(catalog.revision().0 + 1);
+            if let Err(refusal) = catalog.apply(revision, &command).outcome {
+                on_refusal(plan, refusal);
+            }
+        }
     }
     catalog
 }

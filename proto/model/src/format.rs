@@ -74,6 +74,15 @@ impl<const N: u16> Since<N> {
         serializer.serialize_unit()
     }
 
+    /// Writes the content of an enum variant that was added in version `N`.
+    pub fn variant<T: Serialize, S: Serializer>(
+        value: &T,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
+        require(N);
+        value.serialize(serializer)
+    }
+
     /// Reads the field if the version in scope has it.
     pub fn deserialize<'de, T, D>(deserializer: D) -> Result<T, D::Error>
     where

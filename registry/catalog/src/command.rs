@@ -17,7 +17,7 @@ pub use cluster::{
     AddGateway, DrainGateway, DropKeys, InitCluster, NameGateway, RemoveGateway, RotateKeys,
     UpdateGateway,
 };
-pub use conditional::{ChangeAll, ChangeIf, LinkPrecondition, Precondition};
+pub use conditional::{ChangeAll, ChangeIf, DocumentStatus, LinkPrecondition, Precondition};
 pub use evacuation::{
     AdvanceEvacuation, ErrorBaseline, Evacuate, ServiceBaseline, UndoCause, UndoEvacuation,
 };
@@ -39,7 +39,7 @@ pub use trust::{
 pub use vip::AllocateVips;
 
 use causeway_model::federation::StatementBody;
-use causeway_model::{PortSet, Protocol, Route, format};
+use causeway_model::{PortSet, Protocol, Route, Since, format};
 use documents::*;
 use federation::*;
 use serde::{Deserialize, Serialize};
@@ -214,11 +214,14 @@ bodies! {
 }
 
 macro_rules! changes {
-    ($($command:ident: $kind:literal $name:ident;)*) => {
+    ($($(#[$serde:meta])? $command:ident: $kind:literal $name:ident;)*) => {
         /// A command that changes one resource. The order is part of the log format.
         #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, derive_more::From)]
         pub enum ResourceChange {
-            $(#[doc = concat!("See [`", stringify!($command), "`].")] $command($command),)*
+            $(
+                #[doc = concat!("See [`", stringify!($command), "`].")]
+                $command($(#[$serde])? $command),
+            )*
         }
 
         impl ResourceChange {
@@ -251,6 +254,10 @@ changes! {
     SetAttestor: "attestor" name;
     DefineService: "service" service;
     SetEgressPolicy: "egress policy" name;
+    #[serde(serialize_with = "Since::<5>::variant")] RemoveAccessPolicy: "access policy" name;
+    #[serde(serialize_with = "Since::<5>::variant")] RemoveRoute: "route" name;
+    #[serde(serialize_with = "Since::<5>::variant")] RemoveAttestor: "attestor" name;
+    #[serde(serialize_with = "Since::<5>::variant")] RemoveEgressPolicy: "egress policy" name;
 }
 
 impl CommandBody {

@@ -45,9 +45,9 @@ pub use command::federation::*;
 pub use command::{
     ActivateRoot, AddGateway, AdmitWorkload, AdvanceEvacuation, AllocateVips, AllowLifetime,
     ChangeAll, ChangeIf, Command, CommandBody, CommandName, ConfirmRoots, CreateInvite,
-    CreateToken, DeclarePorts, DefineService, DrainGateway, DropKeys, DropRoot, ErrorBaseline,
-    EstablishLink, Evacuate, Export, ExportTo, InitCluster, LinkPrecondition, MergeRule,
-    NameGateway, OperatorRole, OperatorRoleError, PauseLink, Precondition, Reinstate,
+    CreateToken, DeclarePorts, DefineService, DocumentStatus, DrainGateway, DropKeys, DropRoot,
+    ErrorBaseline, EstablishLink, Evacuate, Export, ExportTo, InitCluster, LinkPrecondition,
+    MergeRule, NameGateway, OperatorRole, OperatorRoleError, PauseLink, Precondition, Reinstate,
     RemoveGateway, RemoveLink, RemoveService, ResourceChange, Revoke, RevokeInvite, RevokeToken,
     RotateKeys, RotateSealKey, ServiceBaseline, ServiceDeclaration, SetLinkPolicy, ShareExports,
     StageRoot, TokenKind, TokenUser, UndoCause, UndoEvacuation, Unexport, UpdateGateway,

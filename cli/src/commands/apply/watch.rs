@@ -29,6 +29,10 @@ pub(super) fn wait_for_verdict(api: &AdminClient, id: &str) -> Result<()> {
             output::warn(&format!("the change stays, but {message}"));
             return Ok(());
         }
+        ChangeWatchState::CallsStopped => {
+            CliError::new("calls-stopped", "the change stays, but its calls have stopped")
+                .fix("check its callers; `causeway history` and `causeway undo` go back")
+        }
         ChangeWatchState::Undone => CliError::new("change-undone", "the change was undone")
             .fix("correct the documents; if the effect is intended, apply them without --watch"),
         ChangeWatchState::UndoFailed => {

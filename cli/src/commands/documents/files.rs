@@ -65,6 +65,7 @@ impl FileArgs {
         limit::check(texts.iter().map(|(_, text)| limit::min_document_count(text)).sum())?;
         let found = kubernetes_form::convert(parse_documents(&texts, read, EXAMPLE_HINT)?)?;
         limit::check(found.len())?;
+        reject_several_contexts(&found)?;
         Ok(found)
     }
 
@@ -91,6 +92,17 @@ impl FileArgs {
         }
         Ok(texts)
     }
+}
+
+/// Recognizes what `get` prints for several contexts.
+fn reject_several_contexts(documents: &[SourceDocument]) -> Result<(), CliError> {
+    let is_of_context = |one: &&SourceDocument| {
+        one.node.text("context").is_some() && one.node.text("kind").is_none()
+    };
+    let Some(found) = documents.iter().find(is_of_context) else { return Ok(()) };
+    let what = format!("{}: this has the documents of several contexts", found.location(""));
+    let fix = "save one file for each: `causeway get all -o yaml --context NAME > NAME.yaml`";
+    Err(CliError::new("invalid-documents", what).fix(fix))
 }
 
 /// Describes each invalid field of a Kubernetes object, with its file and line. Placeholders only

@@ -2,10 +2,11 @@
 
 use crate::change_scope::ChangeScope;
 use crate::health_checks::Reason;
-use causeway_api::DocumentChange;
 use causeway_api::diagnosis::{CauseLocation, DiagnosedCause};
 use causeway_api::text::{format_rough_duration, join_limited};
+use causeway_api::{DocumentChange, WATCH_AUTHOR_PREFIX};
 use causeway_catalog::{AuditEntry, Catalog, CommandName};
+use causeway_documents::stored_kind;
 use causeway_gateway_state::DocumentHistory;
 use causeway_model::ServiceName;
 use std::time::Duration;
@@ -47,7 +48,7 @@ pub(super) fn add(
     let Some(first) = onsets.iter().flatten().map(|onset| onset.since).min() else { return };
     let changes: Vec<_> = history
         .since(first.saturating_sub(MAX_DELAY_SECS))
-        .map(RecentChange::of_document)
+        .map(|change| RecentChange::of_document(catalog, change))
         .collect();
     let membership = catalog.audit().filter_map(RecentChange::of_membership);
     let mut changes: Vec<_> = changes.into_iter().chain(membership).collect();
@@ -59,7 +60,8 @@ pub(super) fn add(
         let Some(latest) = found.first() else { continue };
         let named: Vec<String> = found.iter().map(|change| change.describe(now)).collect();
         cause.detail = format!("{}; it began after {}", cause.detail, named.join(", and "));
-        if latest.has_undo {
+        // Otherwise the latest change may be the repair.
+        if latest.has_undo && !found.iter().any(|change| change.is_undone) {
             let revision = latest.revision;
             cause.detail += &format!("; `causeway undo {revision} --dry-run` shows the way back");
         }
@@ -74,10 +76,12 @@ struct RecentChange {
     what: String,
     scope: ChangeScope,
     has_undo: bool,
+    /// Whether the document has its earlier version again.
+    is_undone: bool,
 }
 
 impl RecentChange {
-    fn of_document(change: DocumentChange) -> Self {
+    fn of_document(catalog: &Catalog, change: DocumentChange) -> Self {
         let DocumentChange { revision, at, by, kind, name, fields, before, after, .. } = change;
         let document = format!("{}/{name}", kind.to_lowercase());
         let what = match (&before, &after) {
@@ -90,9 +94,13 @@ impl RecentChange {
             ChangeScope::Service(_) | ChangeScope::Links(_) if before.is_none() => {
                 ChangeScope::None
             }
-            scope => scope,
+            // That is the repair, and not the cause.
+            _ if by.starts_with(WATCH_AUTHOR_PREFIX) => ChangeScope::None,
+            scope => scope.with_other_routes(catalog),
         };
-        Self { revision, at, by, what, scope, has_undo: true }
+        let current = stored_kind(&kind).and_then(|kind| kind.spec(catalog, &name));
+        let is_undone = current == before;
+        Self { revision, at, by, what, scope, has_undo: current == after && !is_undone, is_undone }
     }
 
     fn of_membership(entry: &AuditEntry) -> Option<Self> {
@@ -104,12 +112,14 @@ impl RecentChange {
             what: format!("{} {}", entry.command, entry.subject),
             scope: ChangeScope::Links(None),
             has_undo: false,
+            is_undone: false,
         })
     }
 
     fn describe(&self, now: u64) -> String {
         let age = format_rough_duration(Duration::from_secs(now.saturating_sub(self.at)));
-        format!("{} (by {}, {age} ago)", self.what, self.by)
+        let undone = if self.is_undone { ", and undone since" } else { "" };
+        format!("{} (by {}, {age} ago{undone})", self.what, self.by)
     }
 }
 

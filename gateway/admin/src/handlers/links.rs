@@ -111,7 +111,7 @@ pub(super) async fn policy(
     let stale = request.stale.map_or(Ok(link.stale), check_stale_policy)?;
     let transit = request.transit.unwrap_or(link.transit);
     let policy = SetLinkPolicy { cluster: cluster.clone(), merge_namespaces, stale, transit };
-    propose_change(&state.replica, &actor, ChangeIf { was, change: policy.into() }).await?;
+    propose_change(&state.replica, &actor, ChangeIf::new(was, policy)).await?;
     let warnings = namespace_warnings(&state, namespaces);
     let Json(link) = show(State(state), PathParam(cluster.to_string())).await?;
     Ok(Json(LinkInfo { warnings, ..link }))

@@ -2,10 +2,10 @@
 
 use crate::catalog::{CommandContext, CommandEffect};
 use crate::{
-    Catalog, ChangeAll, ChangeIf, CommandOutcome, CommandRefusal, LinkPrecondition, MAX_CHANGES,
-    MergeRule, Precondition,
+    Catalog, CatalogLimit, ChangeAll, ChangeIf, CommandOutcome, CommandRefusal, DocumentStatus,
+    LinkPrecondition, MAX_CHANGES, MergeRule, Precondition, ResourceChange, ServiceDeclaration,
 };
-use causeway_model::{ClusterName, ServiceName};
+use causeway_model::{ClusterName, PortSet, ServiceName};
 
 impl Catalog {
     /// The current ports of `service`, for a [`ChangeIf`].
@@ -71,6 +71,38 @@ impl Catalog {
         if self.precondition(&c.change) != c.was {
             return Err(CommandRefusal::ResourceChanged { resource: c.change.resource() });
         }
-        self.execute(context, &c.change.clone().into())
+        if let Some(DocumentStatus::Identities(identities)) = &c.status {
+            CatalogLimit::Identities.check(identities.len())?;
+        }
+        let effect = self.execute(context, &c.change.clone().into())?;
+        self.restore_status(context, c);
+        Ok(effect)
+    }
+
+    /// Only applies to a document that `c` has created, and whose event covers this too.
+    fn restore_status(&mut self, context: CommandContext<'_>, c: &ChangeIf) {
+        match (&c.was, &c.change, &c.status) {
+            (
+                Precondition::Route(None),
+                ResourceChange::SetRoute(set),
+                Some(DocumentStatus::Created(created)),
+            ) => {
+                if let Some(record) = self.routes.get_mut(&set.name) {
+                    record.created = record.created.min(*created);
+                }
+            }
+            (
+                Precondition::Service(None),
+                ResourceChange::DefineService(define),
+                Some(DocumentStatus::Identities(identities)),
+            ) => {
+                let declaration =
+                    ServiceDeclaration { name: define.service.clone(), ports: PortSet::default() };
+                for identity in identities {
+                    self.grant(context, identity, &declaration);
+                }
+            }
+            _ => {}
+        }
     }
 }

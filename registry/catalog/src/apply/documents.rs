@@ -75,7 +75,7 @@ macro_rules! handlers {
             }
 
             fn change(name: Self::Name, from: Option<Arc<Self>>, $field: Arc<Self>) -> ChangeIf {
-                ChangeIf { was: Precondition::$kind(from), change: $set { name, $field }.into() }
+                ChangeIf::new(Precondition::$kind(from), $set { name, $field })
             }
 
             fn removal(name: Self::Name) -> CommandBody {
@@ -130,6 +130,29 @@ macro_rules! handlers {
                     $(ResourceChange::$set(c) => {
                         Precondition::$kind(causeway_model::$kind::get(self, &c.name).cloned())
                     })*
+                    $(ResourceChange::$remove(c) => {
+                        Precondition::$kind(causeway_model::$kind::get(self, &c.name).cloned())
+                    })*
+                }
+            }
+
+            /// `deletion` as a change that can share a batch with others, if it has such a form.
+            pub fn conditional_deletion(&self, deletion: &CommandBody) -> Option<ChangeIf> {
+                let change: ResourceChange = match deletion {
+                    $(CommandBody::$remove(c) => c.clone().into(),)*
+                    CommandBody::Unexport(c) => c.clone().into(),
+                    _ => return None,
+                };
+                Some(ChangeIf::new(self.precondition(&change), change))
+            }
+        }
+
+        impl ChangeIf {
+            /// The command for this change alone. A removal takes the form that all releases read.
+            pub fn into_command(self) -> CommandBody {
+                match self.change {
+                    $(ResourceChange::$remove(c) => c.into(),)*
+                    _ => self.into(),
                 }
             }
         }

@@ -2,7 +2,7 @@
 
 use crate::document_kinds::with_document_kinds;
 use crate::{ExportTo, MergeRule, ResourceChange};
-use causeway_model::{PortSet, StalePolicy};
+use causeway_model::{PortSet, Revision, Since, SpiffeId, StalePolicy};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -13,6 +13,26 @@ pub struct ChangeIf {
     pub was: Precondition,
     /// The change to apply.
     pub change: ResourceChange,
+    /// What the resource had before a deletion that the change undoes.
+    #[serde(with = "Since::<5>")]
+    pub status: Option<DocumentStatus>,
+}
+
+impl ChangeIf {
+    /// Applies `change` if its resource is still in the state `was`.
+    pub fn new(was: Precondition, change: impl Into<ResourceChange>) -> Self {
+        Self { was, change: change.into(), status: None }
+    }
+}
+
+/// What a document has besides its spec, and loses when it is deleted.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum DocumentStatus {
+    /// When a route was created. Of two equal rules, that of the older route wins.
+    Created(Revision),
+    /// Who may serve a service.
+    Identities(Vec<SpiffeId>),
 }
 
 /// Several changes in one log entry, so that thousands of documents need only a few disk writes.

@@ -62,7 +62,11 @@ fn policies_per_service_are_limited() {
 fn a_conditional_change_fails_if_the_policy_changed() {
     let mut r = Replica::new();
     let name: PolicyName = parsed("a.ops");
-    let change = |was, mode| ChangeIf { was, change: access("a.ops", "web.shop", mode).into() };
+    let change = |was, mode| ChangeIf {
+        was,
+        change: access("a.ops", "web.shop", mode).into(),
+        status: None,
+    };
     r.ok(change(Precondition::AccessPolicy(None), ENFORCE));
     assert_eq!(
         r.refuse(change(Precondition::AccessPolicy(None), AccessMode::DryRun)).reason().as_str(),
@@ -99,6 +103,7 @@ fn denying_by_a_nested_claim_needs_support_from_all_members() {
         let body = CommandBody::from(ChangeIf {
             was: Precondition::AccessPolicy(None),
             change: set.clone().into(),
+            status: None,
         });
         assert_eq!(
             (CommandBody::from(set).required_number(), body.required_number()),

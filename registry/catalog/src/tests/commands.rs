@@ -81,6 +81,7 @@ fn a_service_is_defined_before_anybody_may_serve_it_and_its_ports_change() {
     let body = CommandBody::from(ChangeIf {
         was: Precondition::Service(None),
         change: define("web.shop", "22/opaque").into(),
+        status: None,
     });
     assert_eq!(
         (body.number(), body.required_number()),
@@ -112,7 +113,8 @@ fn an_operator_credential_is_no_join_token() {
 #[test]
 fn changes_that_come_together_are_made_until_one_is_refused() {
     let mut r = Replica::new();
-    let on = |service: &str, was| ChangeIf { was, change: define(service, "80").into() };
+    let on =
+        |service: &str, was| ChangeIf { was, change: define(service, "80").into(), status: None };
     let changes = vec![
         on("a.shop", Precondition::Service(None)),
         on("b.shop", Precondition::Service(Some(PortSet::default()))),

@@ -190,7 +190,7 @@ fn refused() -> Vec<(&'static str, CommandBody)> {
 }
 
 fn unchanged(was: Precondition, change: impl Into<ResourceChange>) -> CommandBody {
-    ChangeIf { was, change: change.into() }.into()
+    ChangeIf { was, change: change.into(), status: None }.into()
 }
 
 /// Revocations with long identities.
@@ -308,7 +308,7 @@ fn an_overlong_actor_is_refused_and_truncated_in_the_audit_log() {
 fn opaque_ports_need_support_from_all_members() {
     let guarded = |was: &str, to| {
         let was = Precondition::Service(Some(ports(was)));
-        CommandBody::from(ChangeIf { was, change: declare("web.shop", to).into() })
+        CommandBody::from(ChangeIf { was, change: declare("web.shop", to).into(), status: None })
     };
     for (body, needs) in [
         (declare("web.shop", "80").into(), 8),

@@ -87,6 +87,7 @@ fn new_route_fields_require_support_by_every_member() {
         CommandBody::from(ChangeIf {
             was: Precondition::Route(Some(Arc::clone(was))),
             change: set(to).into(),
+            status: None,
         })
     };
     for (body, needs) in [
@@ -108,7 +109,8 @@ fn new_route_fields_require_support_by_every_member() {
 fn a_conditional_change_fails_if_the_route_changed() {
     let mut r = Replica::new();
     let name: RouteName = parsed("a.ops");
-    let change = |was, to| ChangeIf { was, change: route("a.ops", &["web.shop"], to).into() };
+    let change =
+        |was, to| ChangeIf { was, change: route("a.ops", &["web.shop"], to).into(), status: None };
     r.ok(change(Precondition::Route(None), "new.shop"));
     assert_eq!(
         r.refuse(change(Precondition::Route(None), "old.shop")).reason().as_str(),

@@ -250,7 +250,11 @@ fn the_second_change_with_the_same_precondition_is_refused() {
     r.ok(link(None, facts("phx", 2)));
     let service = parsed("web.shop");
     let cluster = parsed("phx");
-    let change = |was: &Precondition, change: ResourceChange| ChangeIf { was: was.clone(), change };
+    let change = |was: &Precondition, change: ResourceChange| ChangeIf {
+        was: was.clone(),
+        change,
+        status: None,
+    };
     let before = r.catalog.link_precondition(&cluster);
     // An update from the peer does not change the desired state, so the precondition still holds.
     r.ok(update_peer("phx", 5));

@@ -201,7 +201,8 @@ fn trust() -> Vec<Named> {
 
 /// Conditional changes. The ones for exports are refused.
 fn guarded() -> Vec<Named> {
-    let guarded = |name, was, change: ResourceChange| (name, ChangeIf { was, change }.into());
+    let guarded =
+        |name, was, change: ResourceChange| (name, ChangeIf { was, change, status: None }.into());
     let intent = LinkPrecondition {
         merge_namespaces: MergeRule::All,
         stale: StalePolicy::EjectAfter { seconds: 70_000 },
@@ -277,6 +278,7 @@ fn access() -> Vec<Named> {
             ChangeIf {
                 was: Precondition::AccessPolicy(Some(wide)),
                 change: set("closed.ops", all).into(),
+                status: None,
             }
             .into(),
         ),
@@ -316,7 +318,7 @@ pub(crate) fn later() -> Vec<(&'static str, Command)> {
         failover: false,
     };
     let changes = vec![
-        ChangeIf { was: Precondition::Service(None), change: define.clone().into() },
+        ChangeIf { was: Precondition::Service(None), change: define.clone().into(), status: None },
         ChangeIf {
             was: Precondition::Export(None),
             change: Export {
@@ -325,6 +327,7 @@ pub(crate) fn later() -> Vec<(&'static str, Command)> {
                 to: ExportTo::All,
             }
             .into(),
+            status: None,
         },
     ];
     let [evacuate, advance, undo] = evacuations();
@@ -359,6 +362,7 @@ pub(crate) fn later() -> Vec<(&'static str, Command)> {
             ChangeIf {
                 was: Precondition::Service(Some(PortSet::default())),
                 change: define.into(),
+                status: None,
             }
             .into(),
         ),
@@ -419,6 +423,7 @@ fn routes() -> Vec<Named> {
             ChangeIf {
                 was: Precondition::Route(Some(plain)),
                 change: set("plain.shop", canary).into(),
+                status: None,
             }
             .into(),
         ),
@@ -461,6 +466,7 @@ fn attestors() -> Vec<Named> {
             ChangeIf {
                 was: Precondition::Attestor(Some(open.clone())),
                 change: set("oke", one).into(),
+                status: None,
             }
             .into(),
         ),

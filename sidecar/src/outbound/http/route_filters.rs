@@ -64,7 +64,7 @@ pub(super) async fn route_request(
     table.admit(&matched, context.client).map_err(LocalResponse::rate_limited)?;
     let deadline = Deadline::new(matched.rule.spec().timeouts, caller_timeout, arrived);
     access.await_step(AwaitedStep::Local(ReasonCode::FaultInjected));
-    fault(&matched, &parts, &deadline).await?;
+    fault(&matched, &parts, &deadline, access).await?;
     if let Some(spec) = &matched.rule.spec().filters.external_auth {
         access.await_step(AwaitedStep::Local(ReasonCode::AuthUnavailable));
         let server = table.auth_server(&matched, route).ok_or_else(no_route)?;
@@ -162,11 +162,13 @@ async fn fault(
     matched: &MatchedRoute,
     parts: &request::Parts,
     deadline: &Deadline,
+    access: &mut AccessLogEntry,
 ) -> Result<(), LocalResponse> {
     let fault = matched.injected_fault(&parts.headers, [rand::random(), rand::random()]);
     if let Some(delay) = fault.delay {
         tracing::debug!(?delay, "injecting a delay");
         let left = deadline.remaining(Instant::now());
+        access.mark_waiting();
         sleep(left.map_or(delay, |left| left.min(delay))).await;
         if left.is_some_and(|left| left <= delay) {
             return Err(LocalResponse::new(

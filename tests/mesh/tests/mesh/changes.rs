@@ -1,5 +1,6 @@
 //! Previews, the history and watched changes of documents.
 
+mod deletions;
 mod history;
 mod preview;
 mod watch;
@@ -43,10 +44,9 @@ pub(crate) fn works(addr: SocketAddr) -> bool {
 
 /// A route of `pay.shop` to `backend`.
 fn route_to(backend: &str) -> Value {
-    let rule = json!({ "backendRefs": [{ "name": backend }] });
-    document(
-        "Route",
-        "pay.shop",
-        &json!({ "parentRefs": [{ "name": "pay.shop" }], "rules": [rule] }),
-    )
+    named_route("pay.shop", &json!({ "backendRefs": [{ "name": backend }] }))
+}
+
+fn named_route(name: &str, rule: &Value) -> Value {
+    document("Route", name, &json!({ "parentRefs": [{ "name": "pay.shop" }], "rules": [rule] }))
 }

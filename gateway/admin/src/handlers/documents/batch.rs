@@ -32,7 +32,7 @@ pub(super) async fn propose(
     let mut changes: Vec<ChangeIf> = changes.take(MAX_CHANGES).cloned().collect();
     loop {
         if let [only] = &changes[..] {
-            let proposed = replica.propose(by, only.clone()).await;
+            let proposed = replica.propose(by, only.clone().into_command()).await;
             *last = proposed.as_ref().map(|made| made.revision).ok().or(*last);
             let completed = usize::from(proposed.is_ok());
             return BatchOutcome { completed, error: proposed.err().map(ApiError::from) };

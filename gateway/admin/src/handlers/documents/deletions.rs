@@ -4,6 +4,7 @@ use super::request::ParsedApply;
 use super::require_kind;
 use crate::error::ApiError;
 use crate::extract::parse_field;
+use crate::rollback_guard::FORMAT_OF_0_3;
 use crate::scope::{NamespaceScope, namespace_of};
 use causeway_api::{AppliedDocument, ApplyAction, ApplyProgress};
 use causeway_catalog::Catalog;
@@ -39,15 +40,34 @@ pub(super) fn plan(
             keys.insert(key);
         }
     }
-    keys.into_iter().map(plan_one).collect()
+    // A batch with deletions would end the possibility of a rollback.
+    let is_batched = state.history.rollback_format() >= FORMAT_OF_0_3;
+    let mut keys = Vec::from_iter(keys);
+    keys.sort_by_cached_key(|key| has_deny_rule(catalog, key));
+    keys.into_iter().map(|key| plan_one(catalog, key, is_batched)).collect()
 }
 
-fn plan_one((kind, name): DocumentKey) -> Result<DocumentPlan, ApiError> {
+/// Such policies go last, in case the deletions take effect one by one.
+fn has_deny_rule(catalog: &Catalog, (kind, name): &DocumentKey) -> bool {
+    let spec = stored_kind(kind).and_then(|kind| kind.spec(catalog, name)).unwrap_or_default();
+    let mut rules = spec["rules"].as_array().into_iter().flatten();
+    rules.any(|rule| rule["action"] == "deny")
+}
+
+fn plan_one(
+    catalog: &Catalog,
+    (kind, name): DocumentKey,
+    is_batched: bool,
+) -> Result<DocumentPlan, ApiError> {
     let ResourceDeletion::Command(command) = require_kind(kind)?.deletion(&name)? else {
         let rule = "leaving a federation has no dry run or undo: use `causeway federation leave`";
         return Err(ApiError::invalid("delete", rule));
     };
-    let steps = vec![PlanStep { path: "metadata.name", action: StepAction::Propose(command) }];
+    let action = match catalog.conditional_deletion(&command) {
+        Some(change) if is_batched => StepAction::Change(Box::new(change)),
+        _ => StepAction::Propose(command),
+    };
+    let steps = vec![PlanStep { path: "metadata.name", action }];
     Ok(DocumentPlan { kind, name, action: ApplyAction::Deleted, steps })
 }
 

@@ -89,6 +89,22 @@ fn check_undo(
         );
         return refuse(ReasonCode::ManagedByKubernetes, message);
     }
+    for DocumentChange { kind, name, before, after, .. } in changes {
+        if before == after {
+            let message = format!(
+                "revision {revision} shared {kind} {name} with the federation, which cannot be \
+                 undone: limit its `to` or `clusterSelector` instead"
+            );
+            return refuse(ReasonCode::InvalidValue, message);
+        }
+        if kind == "Link" && after.is_none() {
+            let message = format!(
+                "a removed link cannot be restored: run `causeway link invite --for {name}` here, \
+                 and `causeway link accept` in {name}"
+            );
+            return refuse(ReasonCode::LinkUnknown, message);
+        }
+    }
     if request.document.is_none() && changes.len() < first.documents {
         let message = format!(
             "you can see only {} of the {} documents that revision {revision} changed: undo them \

@@ -6,10 +6,12 @@ use crate::authorize::AdminPrincipal;
 use crate::call_preview::{self, CallPreview};
 use crate::error::ApiError;
 use crate::extract::AuditActor;
-use crate::rollback_guard::{FORMAT_OF_0_2, RollbackGuard};
+use crate::rollback_guard::{FORMAT_OF_0_2, FORMAT_OF_0_3, RollbackGuard};
 use causeway_api::{AppliedDocument, ApplyAction};
 use causeway_catalog::{Catalog, ChangeAll, OperatorRole};
-use causeway_documents::{DocumentPlan, PlanContext, StepAction, simulate};
+use causeway_documents::{
+    DocumentPlan, PlanContext, StepAction, refused_deletion, restore_status, simulate,
+};
 use causeway_gateway_state::GatewayState;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -57,8 +59,32 @@ impl PlannedApply {
         let needs_steps = is_executed || !batch.is_large();
         let plans = if needs_steps { batch.plan(&context) } else { batch.validate(&context) };
         let mut plans = plans.map_err(ApplyError::invalid_documents)?;
+        let has_deletions = !deletions.is_empty();
         plans.extend(deletions);
-        Ok(Self { request, context, plans })
+        if has_deletions && let Some(refusal) = refused_deletion(&context, &plans) {
+            return Err(ApiError::from(refusal).into());
+        }
+        let mut planned = Self { request, context, plans };
+        planned.restore_statuses(state);
+        Ok(planned)
+    }
+
+    fn restore_statuses(&mut self, state: &GatewayState) {
+        if self.request.statuses.is_empty() {
+            return;
+        }
+        let catalog = &self.context.catalog;
+        // The age of the only route does not matter enough to end the possibility of a rollback.
+        let keeps_ages = state.history.rollback_format() >= FORMAT_OF_0_3
+            || catalog.routes_after(None).count() + self.request.statuses.len() > 1;
+        for plan in self.plans.iter_mut().filter(|plan| plan.action == ApplyAction::Created) {
+            let key = (plan.kind.to_owned(), plan.name.clone());
+            if let Some(status) = self.request.statuses.get(&key)
+                && (keeps_ages || plan.kind != "Route")
+            {
+                restore_status(plan, status);
+            }
+        }
     }
 
     pub(super) fn changed(&self) -> impl Iterator<Item = &DocumentPlan> {
@@ -93,7 +119,7 @@ impl PlannedApply {
                 StepAction::Change(change) if is_batch => {
                     guard.check(&ChangeAll { changes: vec![(**change).clone()] }.into())
                 }
-                StepAction::Change(change) => guard.check(&(**change).clone().into()),
+                StepAction::Change(change) => guard.check(&(**change).clone().into_command()),
                 StepAction::Propose(command) => guard.check(command),
                 StepAction::Enter(_) => guard.check_format(FORMAT_OF_0_2),
                 StepAction::Accept { .. } => Ok(()),

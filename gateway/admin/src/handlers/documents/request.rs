@@ -12,7 +12,9 @@ use causeway_documents::{DocumentBatch, EncodedDocument, ValidationReport};
 use causeway_model::ReasonCode;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 use serde_json::value::RawValue;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// A [`causeway_api::ApplyRequest`] whose documents are not decoded yet.
@@ -36,6 +38,8 @@ pub(super) struct ParsedApply {
     pub(super) prune: Vec<String>,
     pub(super) dry_run: bool,
     pub(super) watch_seconds: Option<u32>,
+    /// For an undo: what the documents had when they were deleted, by kind and name.
+    pub(super) statuses: BTreeMap<(String, String), Value>,
 }
 
 /// Decodes the optional list `field`, after counting its entries.
@@ -77,6 +81,7 @@ pub(super) fn parse_apply_request(body: Bytes) -> Result<ParsedApply, ApiError> 
         prune: parse_list("prune", prune)?,
         dry_run,
         watch_seconds,
+        statuses: BTreeMap::new(),
     })
 }
 

@@ -30,5 +30,11 @@ pub(super) fn reverse_request(
     }
     let body = serde_json::to_vec(&request);
     let body = body.map_err(|error| ApiError::from_reason(ReasonCode::Internal, error))?;
-    parse_apply_request(body.into())
+    let mut parsed = parse_apply_request(body.into())?;
+    for DocumentChange { kind, name, status, .. } in changes {
+        if let Some(status) = status {
+            parsed.statuses.insert((kind.clone(), name.clone()), status.clone());
+        }
+    }
+    Ok(parsed)
 }

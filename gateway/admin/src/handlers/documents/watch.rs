@@ -13,15 +13,17 @@ use crate::traffic::compute;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
 use causeway_api::text::{join_limited, pluralize};
-use causeway_api::{ChangeWatchInfo, ChangeWatchState, DocumentChange};
-use causeway_documents::{DocumentPlan, simulate, stored_kind};
+use causeway_api::{
+    ApplyAction, ChangeWatchInfo, ChangeWatchState, DocumentChange, WATCH_AUTHOR_PREFIX,
+};
+use causeway_documents::{DocumentPlan, simulate, status_to_keep, stored_kind};
 use causeway_gateway_state::GatewayState;
 use causeway_model::ReasonCode;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Statistics lag by up to this time, which is added to each watch.
@@ -171,16 +173,24 @@ impl ChangeWatch {
 
     async fn decide(&self) -> ChangeWatchInfo {
         let applied_at = self.state.telemetry.now();
-        let end = Instant::now() + self.duration + REPORT_DELAY;
+        // Time for which this gateway is paused does not count.
+        let mut left = self.duration + REPORT_DELAY;
         let (state, message) = loop {
             sleep(CHECK_INTERVAL).await;
+            left = left.saturating_sub(CHECK_INTERVAL);
             let baseline = self.baseline.clone();
             match compute(&self.state, move |state| baseline.judge(state, applied_at)).await {
                 ChangeVerdict::Worse(harm) => match self.undo().await {
                     Ok(()) => break (ChangeWatchState::Undone, harm),
                     Err(cause) => break (ChangeWatchState::UndoFailed, format!("{harm}; {cause}")),
                 },
-                _ if Instant::now() < end => {}
+                _ if !left.is_zero() => {}
+                ChangeVerdict::Stopped(expected) => {
+                    let message = format!(
+                        "about {expected} affected calls were due, and hardly any were seen"
+                    );
+                    break (ChangeWatchState::CallsStopped, message);
+                }
                 ChangeVerdict::Unharmed(calls) => {
                     let message = format!("{} fared as before", pluralize(calls, "affected call"));
                     break (ChangeWatchState::Kept, message);
@@ -196,7 +206,7 @@ impl ChangeWatch {
 
     /// Restores the earlier versions, except over somebody's later change. Returns what remains.
     async fn undo(&self) -> Result<(), String> {
-        let actor = AuditActor::named(&format!("watch of {}", self.actor.name));
+        let actor = AuditActor::named(&format!("{WATCH_AUTHOR_PREFIX}{}", self.actor.name));
         let failed = |error: ApplyError| {
             let rules = error.problem.mistakes.iter().map(|mistake| &mistake.rule);
             let causes = std::iter::once(&error.problem.message).chain(rules);
@@ -227,8 +237,11 @@ fn reversible_changes(planned: &PlannedApply) -> Arc<[DocumentChange]> {
     let after = simulate(&planned.context, &planned.plans);
     let changes = planned.changed().filter_map(|plan| {
         let kind = stored_kind(plan.kind)?;
+        let is_deleted = plan.action == ApplyAction::Deleted;
+        let catalog = &planned.context.catalog;
         Some(DocumentChange {
-            before: kind.spec(&planned.context.catalog, &plan.name),
+            status: if is_deleted { status_to_keep(catalog, plan.kind, &plan.name) } else { None },
+            before: kind.spec(catalog, &plan.name),
             after: kind.spec(&after, &plan.name),
             kind: plan.kind.to_owned(),
             name: plan.name.clone(),

@@ -2,7 +2,7 @@
 
 use causeway_api::{DocumentChange, KUBERNETES_AUTHOR_SUFFIX};
 use causeway_catalog::{Catalog, CatalogEvent, CommandName};
-use causeway_documents::{diff_fields, stored_kind};
+use causeway_documents::{diff_fields, status_to_keep, stored_kind};
 use causeway_model::Revision;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -42,7 +42,9 @@ pub(super) fn compare(
     let mut counts = BTreeMap::<u64, usize>::new();
     for ((kind, name), revisions) in touched {
         let [before, after] = [old, new].map(|catalog| stored_kind(kind)?.spec(catalog, &name));
-        if before == after {
+        let is_shared =
+            kind == "Export" && after.is_some() && is_held(old, &name) && !is_held(new, &name);
+        if before == after && !is_shared {
             continue;
         }
         revisions.iter().for_each(|revision| *counts.entry(revision.0).or_default() += 1);
@@ -50,10 +52,16 @@ pub(super) fn compare(
         // A link that a federation creates has no author, and is nobody's to undo.
         let author = revisions.first().and_then(|revision| authors.get(revision));
         let Some(entry) = author.filter(|_| revisions.len() == 1) else { continue };
-        let fields = match (&before, &after) {
-            (Some(before), Some(after)) => diff_fields("spec", Some(before), after),
-            _ => Vec::new(),
-        };
+        let mut fields = Vec::new();
+        if let (Some(before), Some(after)) = (&before, &after) {
+            fields.extend(
+                diff_fields("spec", Some(before), after).into_iter().map(|field| field.path),
+            );
+        }
+        if is_shared {
+            fields.push("status.held".to_owned());
+        }
+        let status = if after.is_none() { status_to_keep(old, kind, &name) } else { None };
         found.changes.push(DocumentChange {
             revision: entry.revision.0,
             documents: 0,
@@ -62,15 +70,21 @@ pub(super) fn compare(
             from_kubernetes: entry.by.ends_with(KUBERNETES_AUTHOR_SUFFIX),
             kind: kind.to_owned(),
             name,
-            fields: fields.into_iter().map(|field| field.path).collect(),
+            fields,
             before,
             after,
+            status,
         });
     }
     for change in &mut found.changes {
         change.documents = counts.get(&change.revision).copied().unwrap_or(1);
     }
     found
+}
+
+fn is_held(catalog: &Catalog, name: &str) -> bool {
+    let export = name.parse().ok().and_then(|service| catalog.export_of(&service));
+    export.is_some_and(|export| catalog.is_held(export))
 }
 
 fn document_of(event: CatalogEvent) -> Option<(&'static str, String)> {

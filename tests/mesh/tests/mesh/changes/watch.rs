@@ -1,6 +1,6 @@
 //! A gateway undoes a watched change that makes calls fail, and a rollout stops there.
 
-use super::{document, route_to, try_apply, works, write};
+use super::{apply, document, named_route, route_to, try_apply, works, write};
 use crate::diagnosis::Callers;
 use causeway_test_mesh::{Mesh, SOON, Service, wait_until, within};
 use serde_json::json;
@@ -78,6 +78,49 @@ fn it_notices_one_denied_caller_and_one_that_has_lost_its_export() {
 }
 
 #[test]
+fn it_notices_calls_that_move_to_another_route_or_hang() {
+    let mesh = Mesh::new("watch-routes");
+    let iad = mesh.cluster("iad").start();
+    let app = Service::http("ok");
+    let pay = mesh.sidecar(&iad, "pay").serve(PAY, app.addr()).listen(PAY).start();
+    let main = json!({ "matches": [{ "method": "GET" }], "backendRefs": [{ "name": "pay.shop" }] });
+    let rest = route_to("missing.shop");
+    apply(&mesh, "iad", &[named_route("main.shop", &main), rest.clone()]);
+    let _callers = [(); 3].map(|()| Callers::every(pay.addr(PAY), Duration::from_millis(200)));
+    wait_calls(&mesh, "iad");
+
+    try_apply(&mesh, &[rest], &["--prune", "--watch"]).refused(&["was undone"]);
+    wait_until(SOON, "calls work again", || works(pay.addr(PAY)));
+    let diagnosis = mesh.run(&["diagnose", "-o", "json"]).stdout;
+    assert!(!diagnosis.contains("watch of") && !diagnosis.contains("causeway undo"), "{diagnosis}");
+
+    let mut delayed = main;
+    delayed["filters"] = json!([{ "faultInjection": { "delay": { "duration": "60s" } } }]);
+    try_apply(&mesh, &[named_route("main.shop", &delayed)], &["--watch"]).refused(&["was undone"]);
+}
+
+#[test]
+fn a_caller_that_was_always_denied_does_not_count_when_the_others_finish() {
+    let mesh = Mesh::new("watch-mix");
+    let iad = mesh.cluster("iad").start();
+    let app = Service::http("ok");
+    let _pay = mesh.sidecar(&iad, "pay").serve(PAY, app.addr()).start();
+    let rules = json!([{ "action": "allow", "from": [{ "serviceAccount": "web" }] }]);
+    let policy =
+        document("AccessPolicy", "a.shop", &json!({ "service": "pay.shop", "rules": rules }));
+    apply(&mesh, "iad", &[policy]);
+    let [web, job] = ["web", "job"].map(|name| mesh.sidecar(&iad, name).listen(PAY).start());
+    wait_until(SOON, "the policy is in effect", || works(web.addr(PAY)) && !works(job.addr(PAY)));
+    let _denied = Callers::every(job.addr(PAY), Duration::from_millis(200));
+    assert!((0..300).all(|_| works(web.addr(PAY))));
+    wait_until(SOON, "both are known", || {
+        let edges = mesh.ok(&["edges"]);
+        edges.contains("web") && edges.contains("job")
+    });
+    try_apply(&mesh, &[route_to("pay.shop")], &["--watch=4s"]).ok();
+}
+
+#[test]
 fn a_mistake_for_the_last_cluster_changes_none() {
     let mesh = Mesh::new("watch-validation");
     let _clusters = ["iad", "phx"].map(|name| mesh.cluster(name).start());
@@ -88,4 +131,8 @@ fn a_mistake_for_the_last_cluster_changes_none() {
     let idle = try_apply(&mesh, &export, &["--watch=1s", "--context", "iad"]);
     assert!(idle.stderr.contains("too few affected calls"), "{}", idle.stderr);
     idle.ok();
+    let both = mesh.path("both.yaml");
+    std::fs::write(&both, mesh.ok(&["get", "all", "-o", "yaml", "--context", "iad,phx"])).unwrap();
+    let apply = ["apply", "-f", both.to_str().unwrap(), "--context", "iad"];
+    mesh.run(&apply).refused(&["several contexts", "one file for each"]);
 }
