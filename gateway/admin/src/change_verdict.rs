@@ -21,7 +21,7 @@ const WINDOW_SECS: u32 = 60;
 const STEADY_SECS: u32 = 10;
 /// It must also have made this many calls in the time for which it has now been silent.
 const MIN_MISSING_CALLS: u64 = 10;
-/// Calls have stopped if this many were due, and too few for a verdict were made.
+/// Calls have stopped if this many were due, and at most a tenth of them was made.
 const MIN_DUE_CALLS: u64 = 40;
 
 /// A caller of a service, or all of them.
@@ -208,13 +208,21 @@ impl CallBaseline {
             }
         }
         let due = self.latest_calls.saturating_mul(span.seconds().into()) / u64::from(STEADY_SECS);
-        if calls >= MIN_EVIDENCE {
-            ChangeVerdict::Unharmed(calls)
-        } else if due >= MIN_DUE_CALLS {
-            ChangeVerdict::Stopped(due)
-        } else {
-            ChangeVerdict::Unknown
+        if due < MIN_DUE_CALLS || calls.saturating_mul(MIN_MISSING_CALLS) > due {
+            return if calls < MIN_EVIDENCE {
+                ChangeVerdict::Unknown
+            } else {
+                ChangeVerdict::Unharmed(calls)
+            };
         }
+        // Callers that wait for each response make no more calls, so only a few of theirs fail.
+        let overdue = total_overdue(&now);
+        if overdue > total_overdue(&self.calls) && span.seconds() >= STEADY_SECS {
+            let harm =
+                format!("requests hang ({overdue} overdue), and about {due} calls are missing");
+            return ChangeVerdict::Worse(harm);
+        }
+        ChangeVerdict::Stopped(due)
     }
 
     /// For all callers of a service, it follows from those that call `now`. One that was always
@@ -289,9 +297,17 @@ fn describe_harm(expected: Expectation, counts: &TrafficCounts) -> Option<String
     })
 }
 
+/// The calls of all callers, for each service.
+fn totals(groups: &BTreeMap<CallGroup, TrafficCounts>) -> impl Iterator<Item = &TrafficCounts> {
+    groups.iter().filter(|((_, caller), _)| caller.is_none()).map(|(_, counts)| counts)
+}
+
 fn total_calls(groups: &BTreeMap<CallGroup, TrafficCounts>) -> u64 {
-    let services = groups.iter().filter(|((_, caller), _)| caller.is_none());
-    services.map(|(_, counts)| all_failures(counts).calls).sum()
+    totals(groups).map(|counts| all_failures(counts).calls).sum()
+}
+
+fn total_overdue(groups: &BTreeMap<CallGroup, TrafficCounts>) -> u64 {
+    totals(groups).map(|counts| u64::from(counts.waiting.overdue)).sum()
 }
 
 /// Unlike after an evacuation, a caller's unknown service or timeout may be the change's fault.
