@@ -148,10 +148,9 @@ impl PresenceTracker {
         self.advance_clock(now);
         self.lapsed.remove(&workload);
         self.leases.end(workload);
+        // They would list it as healthy again once the live gateways have withdrawn it.
+        self.view.remove_dead_rows(workload);
         self.withdraw(workload);
-        if self.view.get(workload).is_some_and(|present| !present.alive) {
-            self.view.remove_all(workload);
-        }
         self.record_withdrawal(self.node, workload, WithdrawalCause::Deregistration);
     }
 

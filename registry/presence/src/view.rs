@@ -86,9 +86,9 @@ impl PresenceView {
         self.edit(workload, |gateway_rows| gateway_rows.retain(|entry| entry.node != node));
     }
 
-    /// Removes all gateways' rows for `workload`.
-    pub(crate) fn remove_all(&mut self, workload: WorkloadId) {
-        self.edit(workload, Vec::clear);
+    /// Removes the rows of dead gateways for `workload`.
+    pub(crate) fn remove_dead_rows(&mut self, workload: WorkloadId) {
+        self.edit(workload, |gateway_rows| gateway_rows.retain(|entry| entry.live));
     }
 
     /// Marks the row of `node` for `workload` as coming from a dead gateway in its grace period.

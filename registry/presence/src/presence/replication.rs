@@ -73,7 +73,10 @@ impl PresenceTracker {
             self.counters.requests += u64::from(requested);
             self.counters.refused_rows += peer.replica.take_refused();
             self.counters.bad_rows += peer.replica.take_bad();
-            draining.into_iter().for_each(|workload| self.drop_outdated_row(workload));
+            for workload in draining {
+                self.drop_outdated_row(workload);
+                self.view.remove_dead_rows(workload);
+            }
             for workload in withdrawn {
                 self.record_withdrawal(from, workload, WithdrawalCause::Silence);
             }

@@ -66,7 +66,7 @@ impl PresenceTracker {
         let is_reliable = withdrawal.cause == WithdrawalCause::Deregistration
             || self.had_contact_since(withdrawal.at);
         if !present.alive && is_reliable {
-            self.view.remove_all(workload);
+            self.view.remove_dead_rows(workload);
             return false;
         }
         // a gateway that keeps it for another lease, and only then falls silent, has heard from it
