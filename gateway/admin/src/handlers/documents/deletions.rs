@@ -40,8 +40,10 @@ pub(super) fn plan(
             keys.insert(key);
         }
     }
-    // A batch with deletions would end the possibility of a rollback.
-    let is_batched = state.history.rollback_format() >= FORMAT_OF_0_3;
+    // A batch with deletions ends the possibility of a rollback. But if two policies deny, either
+    // may allow what the other denies, so no order of single deletions is safe.
+    let is_batched = state.history.rollback_format() >= FORMAT_OF_0_3
+        || keys.iter().filter(|key| has_deny_rule(catalog, key)).count() > 1;
     let mut keys = Vec::from_iter(keys);
     keys.sort_by_cached_key(|key| has_deny_rule(catalog, key));
     keys.into_iter().map(|key| plan_one(catalog, key, is_batched)).collect()
