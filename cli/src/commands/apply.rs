@@ -54,7 +54,7 @@ pub(crate) struct Args {
 
 /// The result in one of several clusters.
 #[derive(Serialize)]
-struct AppliedInContext<'a> {
+struct ContextApplyResponse<'a> {
     context: &'a str,
     #[serde(flatten)]
     applied: ApplyResponse,
@@ -113,7 +113,7 @@ impl Args {
                     format!("stopped at {context}; applied: {done}; not tried: {rest}"),
                 )
             })?;
-            results.push(AppliedInContext { context, applied });
+            results.push(ContextApplyResponse { context, applied });
         }
         self.output.show(&results, |_| String::new())
     }

@@ -17,7 +17,7 @@ pub use cluster::{
     AddGateway, DrainGateway, DropKeys, InitCluster, NameGateway, RemoveGateway, RotateKeys,
     UpdateGateway,
 };
-pub use conditional::{ChangeAll, ChangeIf, DocumentStatus, LinkPrecondition, Precondition};
+pub use conditional::{ChangeAll, ChangeIf, LinkPrecondition, Precondition, RestoredStatus};
 pub use evacuation::{
     AdvanceEvacuation, ErrorBaseline, Evacuate, ServiceBaseline, UndoCause, UndoEvacuation,
 };

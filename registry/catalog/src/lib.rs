@@ -45,13 +45,13 @@ pub use command::federation::*;
 pub use command::{
     ActivateRoot, AddGateway, AdmitWorkload, AdvanceEvacuation, AllocateVips, AllowLifetime,
     ChangeAll, ChangeIf, Command, CommandBody, CommandName, ConfirmRoots, CreateInvite,
-    CreateToken, DeclarePorts, DefineService, DocumentStatus, DrainGateway, DropKeys, DropRoot,
-    ErrorBaseline, EstablishLink, Evacuate, Export, ExportTo, InitCluster, LinkPrecondition,
-    MergeRule, NameGateway, OperatorRole, OperatorRoleError, PauseLink, Precondition, Reinstate,
-    RemoveGateway, RemoveLink, RemoveService, ResourceChange, Revoke, RevokeInvite, RevokeToken,
-    RotateKeys, RotateSealKey, ServiceBaseline, ServiceDeclaration, SetLinkPolicy, ShareExports,
-    StageRoot, TokenKind, TokenUser, UndoCause, UndoEvacuation, Unexport, UpdateGateway,
-    UpdateLinkPeer, UseToken,
+    CreateToken, DeclarePorts, DefineService, DrainGateway, DropKeys, DropRoot, ErrorBaseline,
+    EstablishLink, Evacuate, Export, ExportTo, InitCluster, LinkPrecondition, MergeRule,
+    NameGateway, OperatorRole, OperatorRoleError, PauseLink, Precondition, Reinstate,
+    RemoveGateway, RemoveLink, RemoveService, ResourceChange, RestoredStatus, Revoke, RevokeInvite,
+    RevokeToken, RotateKeys, RotateSealKey, ServiceBaseline, ServiceDeclaration, SetLinkPolicy,
+    ShareExports, StageRoot, TokenKind, TokenUser, UndoCause, UndoEvacuation, Unexport,
+    UpdateGateway, UpdateLinkPeer, UseToken,
 };
 pub use command_support::{CommandSupport, SupportVerdict};
 pub use event::CatalogEvent;

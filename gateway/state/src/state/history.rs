@@ -15,7 +15,7 @@ use causeway_model::{GatewayRole, NodeId, Revision, format};
 use causeway_runtime::clock::next_tick;
 use causeway_runtime::files::{open_no_follow, read_limited, write_private};
 use causeway_wire::peer::{AskHistory, HistoryCopy, PeerMessage};
-use change_log::{ChangeLog, FileUpdate, MAX_FILE_BYTES};
+use change_log::{ChangeLog, HistoryFileWrite, MAX_FILE_BYTES};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::fs::OpenOptions;
@@ -180,10 +180,12 @@ impl DocumentHistory {
     }
 }
 
-fn write(path: &Path, update: &FileUpdate) -> io::Result<()> {
+fn write(path: &Path, update: &HistoryFileWrite) -> io::Result<()> {
     match update {
-        FileUpdate::Replace(text) => write_private(path, text.as_bytes()).map_err(io::Error::other),
-        FileUpdate::Append(lines) => {
+        HistoryFileWrite::Replace(text) => {
+            write_private(path, text.as_bytes()).map_err(io::Error::other)
+        }
+        HistoryFileWrite::Append(lines) => {
             let mut file = open_no_follow(OpenOptions::new().append(true), path)?;
             file.write_all(lines.as_bytes())?;
             file.sync_data()

@@ -2,8 +2,8 @@
 
 use crate::catalog::{CommandContext, CommandEffect};
 use crate::{
-    Catalog, CatalogLimit, ChangeAll, ChangeIf, CommandOutcome, CommandRefusal, DocumentStatus,
-    LinkPrecondition, MAX_CHANGES, MergeRule, Precondition, ResourceChange, ServiceDeclaration,
+    Catalog, CatalogLimit, ChangeAll, ChangeIf, CommandOutcome, CommandRefusal, LinkPrecondition,
+    MAX_CHANGES, MergeRule, Precondition, ResourceChange, RestoredStatus, ServiceDeclaration,
 };
 use causeway_model::{ClusterName, PortSet, ServiceName};
 
@@ -71,7 +71,7 @@ impl Catalog {
         if self.precondition(&c.change) != c.was {
             return Err(CommandRefusal::ResourceChanged { resource: c.change.resource() });
         }
-        if let Some(DocumentStatus::Identities(identities)) = &c.status {
+        if let Some(RestoredStatus::Identities(identities)) = &c.status {
             CatalogLimit::Identities.check(identities.len())?;
         }
         let effect = self.execute(context, &c.change.clone().into())?;
@@ -85,7 +85,7 @@ impl Catalog {
             (
                 Precondition::Route(None),
                 ResourceChange::SetRoute(set),
-                Some(DocumentStatus::Created(created)),
+                Some(RestoredStatus::Created(created)),
             ) => {
                 if let Some(record) = self.routes.get_mut(&set.name) {
                     record.created = record.created.min(*created);
@@ -94,7 +94,7 @@ impl Catalog {
             (
                 Precondition::Service(None),
                 ResourceChange::DefineService(define),
-                Some(DocumentStatus::Identities(identities)),
+                Some(RestoredStatus::Identities(identities)),
             ) => {
                 let declaration =
                     ServiceDeclaration { name: define.service.clone(), ports: PortSet::default() };

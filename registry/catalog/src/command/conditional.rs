@@ -15,7 +15,7 @@ pub struct ChangeIf {
     pub change: ResourceChange,
     /// What the resource had before a deletion that the change undoes.
     #[serde(with = "Since::<5>")]
-    pub status: Option<DocumentStatus>,
+    pub status: Option<RestoredStatus>,
 }
 
 impl ChangeIf {
@@ -28,7 +28,7 @@ impl ChangeIf {
 /// What a document has besides its spec, and loses when it is deleted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub enum DocumentStatus {
+pub enum RestoredStatus {
     /// When a route was created. Of two equal rules, that of the older route wins.
     Created(Revision),
     /// Who may serve a service.

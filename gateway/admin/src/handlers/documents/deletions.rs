@@ -4,7 +4,6 @@ use super::request::ParsedApply;
 use super::require_kind;
 use crate::error::ApiError;
 use crate::extract::parse_field;
-use crate::rollback_guard::FORMAT_OF_0_3;
 use crate::scope::{NamespaceScope, namespace_of};
 use causeway_api::{AppliedDocument, ApplyAction, ApplyProgress};
 use causeway_catalog::Catalog;
@@ -40,34 +39,26 @@ pub(super) fn plan(
             keys.insert(key);
         }
     }
-    // A batch with deletions ends the possibility of a rollback. But if two policies deny, either
-    // may allow what the other denies, so no order of single deletions is safe.
-    let is_batched = state.history.rollback_format() >= FORMAT_OF_0_3
-        || keys.iter().filter(|key| has_deny_rule(catalog, key)).count() > 1;
     let mut keys = Vec::from_iter(keys);
     keys.sort_by_cached_key(|key| has_deny_rule(catalog, key));
-    keys.into_iter().map(|key| plan_one(catalog, key, is_batched)).collect()
+    keys.into_iter().map(|key| plan_one(catalog, key)).collect()
 }
 
-/// Such policies go last, in case the deletions take effect one by one.
+/// Such policies go last, in case an older gateway needs single deletions.
 fn has_deny_rule(catalog: &Catalog, (kind, name): &DocumentKey) -> bool {
     let spec = stored_kind(kind).and_then(|kind| kind.spec(catalog, name)).unwrap_or_default();
     let mut rules = spec["rules"].as_array().into_iter().flatten();
     rules.any(|rule| rule["action"] == "deny")
 }
 
-fn plan_one(
-    catalog: &Catalog,
-    (kind, name): DocumentKey,
-    is_batched: bool,
-) -> Result<DocumentPlan, ApiError> {
+fn plan_one(catalog: &Catalog, (kind, name): DocumentKey) -> Result<DocumentPlan, ApiError> {
     let ResourceDeletion::Command(command) = require_kind(kind)?.deletion(&name)? else {
         let rule = "leaving a federation has no dry run or undo: use `causeway federation leave`";
         return Err(ApiError::invalid("delete", rule));
     };
     let action = match catalog.conditional_deletion(&command) {
-        Some(change) if is_batched => StepAction::Change(Box::new(change)),
-        _ => StepAction::Propose(command),
+        Some(change) => StepAction::Change(Box::new(change)),
+        None => StepAction::Propose(command),
     };
     let steps = vec![PlanStep { path: "metadata.name", action }];
     Ok(DocumentPlan { kind, name, action: ApplyAction::Deleted, steps })

@@ -114,7 +114,7 @@ impl PlannedApply {
         guard: RollbackGuard,
     ) -> Option<(&DocumentPlan, ApiError)> {
         let is_batch = self.plans.iter().flat_map(|plan| &plan.steps).nth(1).is_some();
-        self.changed().find_map(|plan| {
+        let direct = self.changed().find_map(|plan| {
             let checked = plan.steps.iter().try_for_each(|step| match &step.action {
                 StepAction::Change(change) if is_batch => {
                     guard.check(&ChangeAll { changes: vec![(**change).clone()] }.into())
@@ -125,7 +125,25 @@ impl PlannedApply {
                 StepAction::Accept { .. } => Ok(()),
             });
             Some((plan, checked.err()?))
-        })
+        });
+        direct.or_else(|| self.undo_ending_rollback(guard, is_batch))
+    }
+
+    /// Nobody can be warned when a watch undoes a change, so that happens before the change.
+    fn undo_ending_rollback(
+        &self,
+        guard: RollbackGuard,
+        is_batch: bool,
+    ) -> Option<(&DocumentPlan, ApiError)> {
+        self.request.watch_seconds?;
+        let plan = self.changed().find(|plan| match plan.action {
+            ApplyAction::Created => is_batch && !matches!(plan.kind, "Service" | "Export" | "Link"),
+            ApplyAction::Deleted => matches!(plan.kind, "Service" | "Route"),
+            _ => false,
+        })?;
+        let mut error = guard.check_format(FORMAT_OF_0_3).err()?;
+        error.problem.message.insert_str(0, "only if the watch undoes it: ");
+        Some((plan, error))
     }
 
     /// Which observed calls the changes would affect. Blocks.

@@ -29,7 +29,7 @@ struct ChangeKey {
 
 /// Changes stay JSON text, which takes a fraction of the memory of decoded values.
 #[derive(Default)]
-struct NamespaceChanges {
+struct NamespaceHistory {
     lines: BTreeMap<ChangeKey, Arc<str>>,
     bytes: usize,
 }
@@ -38,7 +38,7 @@ struct NamespaceChanges {
 pub(super) struct ChangeLog {
     header: LogHeader,
     /// Documents of the whole cluster have an empty namespace.
-    namespaces: BTreeMap<String, NamespaceChanges>,
+    namespaces: BTreeMap<String, NamespaceHistory>,
     /// The lines that the file lacks.
     unsaved: String,
     /// The bytes appended since the file was replaced; `None` if it must be replaced.
@@ -47,7 +47,7 @@ pub(super) struct ChangeLog {
 
 /// What brings the file up to date.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum FileUpdate {
+pub(super) enum HistoryFileWrite {
     Append(String),
     Replace(String),
 }
@@ -113,17 +113,17 @@ impl ChangeLog {
 
     /// What has changed since the last call. The first update replaces the file, which may end in
     /// a partial line.
-    pub(super) fn take_update(&mut self) -> Option<FileUpdate> {
+    pub(super) fn take_update(&mut self) -> Option<HistoryFileWrite> {
         let lines = std::mem::take(&mut self.unsaved);
         match self.appended {
             Some(_) if lines.is_empty() => None,
             Some(bytes) if bytes + lines.len() <= MAX_BYTES => {
                 self.appended = Some(bytes + lines.len());
-                Some(FileUpdate::Append(lines))
+                Some(HistoryFileWrite::Append(lines))
             }
             _ => {
                 self.appended = Some(0);
-                Some(FileUpdate::Replace(self.to_lines()))
+                Some(HistoryFileWrite::Replace(self.to_lines()))
             }
         }
     }
@@ -185,8 +185,8 @@ mod tests {
         for revision in 1..=250 {
             log.extend([change(revision, "web.shop")]);
             match log.take_update().unwrap() {
-                FileUpdate::Append(lines) => file.push_str(&lines),
-                FileUpdate::Replace(lines) => {
+                HistoryFileWrite::Append(lines) => file.push_str(&lines),
+                HistoryFileWrite::Replace(lines) => {
                     file = lines;
                     replacements += 1;
                 }
