@@ -26,5 +26,11 @@ metadata: { name: orders-readers, namespace: legacy }
 spec:
   selector: { matchLabels: { app: orders } }
   rules:
-    - from: [{ source: { namespaces: [legacy] } }]
+    - from: [{ source: { namespaces: [legacy, old-mesh] } }]
       to: [{ operation: { methods: [GET] } }]
+    - to: [{ operation: { methods: [GET], paths: [/index.html] } }]
+---
+# Its clients are not migrated.
+apiVersion: v1
+kind: Namespace
+metadata: { name: old-mesh }

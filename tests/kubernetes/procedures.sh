@@ -133,6 +133,23 @@ EOF
     iad wait --for=condition=Established -f definitions.yaml --timeout=30s >>"$log"
 }
 
+# Starts a pod without a sidecar that keeps calling the Service that is being migrated.
+start_old_client() { # NAME PATH
+    iad -n old-mesh run "$1" --image=localhost/causeway-test:1 \
+        --overrides '{ "spec": { "terminationGracePeriodSeconds": 1 } }' -- sh -c "while :; do
+            curl -s -m 5 -o /dev/null -w '%{http_code}\n' http://orders.legacy$2; sleep 0.1
+        done" >>"$log"
+    until_true 60 "the client $1 makes calls" prints '^200$' iad -n old-mesh logs "$1"
+}
+
+# Fails if any of its calls has failed.
+finish_old_client() { # NAME
+    iad -n old-mesh logs "$1" | sort | uniq -c >"$1.calls"
+    iad -n old-mesh delete pod "$1" --wait=false >>"$log"
+    awk -v name="$1" '{ print "    the client " name " has no sidecar: " $1 " calls got " $2 }
+        $2 != 200 { failed = 1 } END { exit failed }' "$1.calls"
+}
+
 # The namespace `legacy` has the objects, labels and annotation of Istio and Linkerd, but not their
 # proxies. After the migration its pods have sidecars, which apply the converted objects.
 migrate() {
@@ -155,6 +172,8 @@ migrate() {
             -w '%{http_code} %header{x-route}' "${@:2}")" = "$1" ]
     }
     wait_for_workloads
+    start_old_client identified /
+    start_old_client anonymous /index.html
     from_docs docs/migrate.md export
     unmarked_from_docs docs/migrate.md
     from_docs docs/migrate.md apply
@@ -174,6 +193,17 @@ migrate() {
     responds "200 " http://orders-v1/
     responds "403 " -d x http://orders/
     responds "403 " -d x http://orders-v1/
+    until_true 30 "the report lists the client that has no identity here" \
+        prints "$(pod_ip old-mesh identified)" causeway policy report --kube-context iad
+    finish_old_client identified
+    from_docs docs/migrate.md enforce "$rename"
+    iad -n legacy rollout restart deployment,statefulset >>"$log"
+    wait_for_workloads
+    until_true 30 "every pod has a sidecar" all_have_sidecars
+    prints '^403$' iad -n old-mesh exec anonymous -- \
+        curl -s -m 5 -o /dev/null -w '%{http_code}' http://orders.legacy/
+    finish_old_client anonymous
+    iad delete namespace old-mesh --wait=false >>"$log"
     iad delete namespace legacy --wait=false >>"$log"
     iad delete -f definitions.yaml --wait=false >>"$log"
 }

@@ -33,6 +33,15 @@ const NO_NEGATION: &str = "access policies do not support negation: list what sh
 const ALLOW_OTHERS_NOTE: &str = "the files have no ALLOW policy for these services, so a rule was \
     added that allows all other clients: convert all policies of a namespace together";
 
+/// Note for a deny rule with a source.
+const PLAIN_CLIENTS_NOTE: &str = "a rule that denies some identities also denies all clients \
+    without a sidecar, where inbound.plaintext is enforce: keep that at dry-run until `causeway \
+    policy report` lists none that you need";
+
+fn allow_all() -> Value {
+    json!({ "action": "allow", "from": rule::every_client() })
+}
+
 /// An Istio policy.
 struct IstioPolicy<'a> {
     object: &'a ManifestObject<'a>,
@@ -310,7 +319,7 @@ impl IstioPolicy<'_> {
         let allow_policies =
             context.inventory.services_in(namespace).filter(|service| !allowed(service));
         documents.extend(allow_policies.map(|service| {
-            let spec = self.wrap(&service.to_string(), &[], json!([{ "action": "allow" }]));
+            let spec = self.wrap(&service.to_string(), &[], json!([allow_all()]));
             ConvertedDocument::for_service("AccessPolicy", self.object.name, service, spec)
         }));
         if documents.len() > 1 {
@@ -388,8 +397,11 @@ impl IstioPolicy<'_> {
                 applies to these services: add it";
             findings.refuse("spec.rules", &Value::Null, advice);
         }
+        if self.denies && rules.iter().any(|rule| rule.get("from").is_some()) {
+            findings.note("spec.action", &"DENY", PLAIN_CLIENTS_NOTE);
+        }
         if allows_others {
-            rules.push(json!({ "action": "allow" }));
+            rules.push(allow_all());
             findings.note("spec.action", &"DENY", ALLOW_OTHERS_NOTE);
         }
         let jwt: Vec<Value> = if needs_claims {

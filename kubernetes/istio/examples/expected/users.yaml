@@ -9,6 +9,10 @@ spec:
   mode: enforce
   rules:
   - action: allow
+    from:
+    - trustDomain: "*"
+    - cidr: 0.0.0.0/0
+    - cidr: "::/0"
     when:
       claims:
         iss:
@@ -16,6 +20,10 @@ spec:
         sub:
         - "*"
   - action: allow
+    from:
+    - trustDomain: "*"
+    - cidr: 0.0.0.0/0
+    - cidr: "::/0"
     to:
     - methods:
       - GET

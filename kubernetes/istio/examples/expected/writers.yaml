@@ -1,3 +1,4 @@
+# AuthorizationPolicy shop/orders-writers: spec.action "DENY": note: a rule that denies some identities also denies all clients without a sidecar, where inbound.plaintext is enforce: keep that at dry-run until `causeway policy report` lists none that you need
 # AuthorizationPolicy shop/orders-writers: spec.action "DENY": note: the files have no ALLOW policy for these services, so a rule was added that allows all other clients: convert all policies of a namespace together
 apiVersion: causeway/v1
 kind: AccessPolicy
@@ -20,6 +21,10 @@ spec:
         x-attack:
         - "*"
   - action: allow
+    from:
+    - trustDomain: "*"
+    - cidr: 0.0.0.0/0
+    - cidr: "::/0"
   service: orders.shop
 ---
 apiVersion: causeway/v1
@@ -43,6 +48,10 @@ spec:
         x-attack:
         - "*"
   - action: allow
+    from:
+    - trustDomain: "*"
+    - cidr: 0.0.0.0/0
+    - cidr: "::/0"
   service: orders-v1.shop
 ---
 apiVersion: causeway/v1
@@ -66,4 +75,8 @@ spec:
         x-attack:
         - "*"
   - action: allow
+    from:
+    - trustDomain: "*"
+    - cidr: 0.0.0.0/0
+    - cidr: "::/0"
   service: orders-v2.shop

@@ -26,6 +26,11 @@ struct AccessRuleBuilder {
     headers: RequiredValues,
 }
 
+/// What an Istio rule without a source admits: also clients without a sidecar.
+pub(super) fn every_client() -> Value {
+    json!([{ "trustDomain": "*" }, { "cidr": "0.0.0.0/0" }, { "cidr": "::/0" }])
+}
+
 /// Converts the rule at `path`. Returns no rules if it can never match.
 pub(super) fn rules(
     value: &Value,
@@ -226,7 +231,10 @@ impl AccessRuleBuilder {
         }
         let rule = |(claims, callers): (RequiredValues, Option<Vec<CallerFields>>)| {
             let mut rule = Map::from_iter([("action".to_owned(), scope.action().into())]);
-            rule.extend(callers.map(|callers| ("from".to_owned(), json!(callers))));
+            let from = callers.map(|callers| json!(callers));
+            // a deny rule without `from` covers every client already
+            let from = if scope.denies { from } else { from.or_else(|| Some(every_client())) };
+            rule.extend(from.map(|from| ("from".to_owned(), from)));
             rule.extend(to.clone().map(|to| ("to".to_owned(), to.into())));
             let when = [("claims", claims), ("headers", self.headers.clone())]
                 .into_iter()

@@ -37,6 +37,11 @@ fn shown(conversion: &Conversion) -> Vec<Value> {
     conversion.documents.iter().map(show).collect()
 }
 
+/// Istio admits clients without a sidecar too.
+fn every_client() -> Value {
+    json!([{ "trustDomain": "*" }, { "cidr": "0.0.0.0/0" }, { "cidr": "::/0" }])
+}
+
 /// Converts a policy for `orders` with these rules and returns the resulting rules.
 fn rules(rules: &Value) -> Value {
     let conversion = converted(&[policy("a", &of("orders", json!({ "rules": rules })))]);
@@ -50,7 +55,7 @@ fn an_empty_policy_allows_nothing_and_an_empty_rule_everything() {
     assert_eq!(shown(&converted(&[policy("a", &json!({}))])), [allow(json!([]))]);
     assert_eq!(
         shown(&converted(&[policy("a", &json!({ "rules": [{}] }))])),
-        [allow(json!([{ "action": "allow" }]))]
+        [allow(json!([{ "action": "allow", "from": every_client() }]))]
     );
     let denies_nobody = converted(&[policy("a", &json!({ "action": "DENY" }))]);
     assert_eq!(
@@ -85,7 +90,7 @@ fn from_to_and_when_are_converted() {
             })),
             json!([
                 {
-                    "action": "allow",
+                    "action": "allow", "from": every_client(),
                     "to": [{ "methods": ["GET"], "paths": ["/a", "/b/*"], "hosts": ["a.org"] }]
                 }
             ]),
@@ -93,13 +98,13 @@ fn from_to_and_when_are_converted() {
         // Istio uses the pod port, not the Service port.
         (
             operation(json!({ "ports": ["8080"] })),
-            json!([{ "action": "allow", "to": [{ "ports": [80] }] }]),
+            json!([{ "action": "allow", "from": every_client(), "to": [{ "ports": [80] }] }]),
         ),
         (operation(json!({ "ports": ["80"] })), json!([])),
         // Plain TCP connections have no method, so they must not match.
         (
             operation(json!({ "methods": ["*"] })),
-            json!([{ "action": "allow", "to": [{ "paths": ["/*"] }] }]),
+            json!([{ "action": "allow", "from": every_client(), "to": [{ "paths": ["/*"] }] }]),
         ),
         (
             json!([
@@ -147,7 +152,7 @@ fn deny_policies_allow_others_unless_an_allow_policy_exists() {
     });
     let allow = json!({ "rules": [{ "from": [{ "source": { "namespaces": ["web"] } }] }] });
     let denied = json!({ "action": "deny", "from": [{ "namespace": "dev" }] });
-    let everybody = json!({ "action": "allow" });
+    let everybody = json!({ "action": "allow", "from": every_client() });
     let allowed = json!([{ "action": "allow", "from": [{ "namespace": "web" }] }]);
     let open = json!([denied, everybody]);
 
@@ -187,7 +192,10 @@ fn a_negated_deny_rule_becomes_an_allow_rule() {
     assert_eq!(shown(&converted(&[policy("d", &deny)])), [allowed]);
     // Combined with an allow policy, the result would allow whatever either one allows.
     let both = converted(&[policy("d", &deny), policy("a", &json!({ "rules": [{}] }))]);
-    assert_eq!(shown(&both), [json!(["a", "*.shop", [{ "action": "allow" }]])]);
+    assert_eq!(
+        shown(&both),
+        [json!(["a", "*.shop", [{ "action": "allow", "from": every_client() }]])]
+    );
     assert_eq!(both.findings[0].effect, FindingEffect::Refused);
 }
 
@@ -214,7 +222,10 @@ fn claims_need_a_known_issuer() {
     );
     let expected = json!([
         { "action": "allow", "from": [{ "namespace": "web" }] },
-        { "action": "allow", "when": { "claims": { "iss": ["https://a.org"], "sub": ["ann"] } } },
+        {
+            "action": "allow", "from": every_client(),
+            "when": { "claims": { "iss": ["https://a.org"], "sub": ["ann"] } }
+        },
     ]);
     assert_eq!(conversion.documents[0].spec["rules"], expected);
 }
@@ -301,7 +312,7 @@ fn each_copy_of_a_mesh_policy_fits_its_namespace() {
     };
     let denied = json!({ "action": "deny", "to": [{ "ports": [22] }] });
     let expected = [
-        json!(["d", "*.bank", [denied, { "action": "allow" }]]),
+        json!(["d", "*.bank", [denied, { "action": "allow", "from": every_client() }]]),
         json!(["d", "*.shop", [denied]]),
         json!(["a", "*.shop", []]),
     ];
