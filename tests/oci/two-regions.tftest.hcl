@@ -21,6 +21,8 @@ mock_provider "helm" {
   alias = "second"
 }
 
+mock_provider "time" {}
+
 variables {
   tenancy_id     = "ocid1.tenancy.test"
   compartment_id = "ocid1.compartment.test"
@@ -110,5 +112,27 @@ run "kubernetes_over_a_drg" {
       kubernetes_version = "v1.34.1"
       chart              = { repository = "oci://registry.example/mesh" }
     }
+  }
+}
+
+run "forty_clusters" {
+  state_key = "forty_clusters"
+
+  module {
+    source = "../../modules/region"
+  }
+
+  providers = {
+    oci      = oci.first
+    oci.home = oci.home
+    helm     = helm.first
+    time     = time
+  }
+
+  variables {
+    cluster = "iad"
+    region  = "us-ashburn-1"
+    cidr    = "10.1.0.0/16"
+    peers   = { for index in range(39 * 3) : "peer-${index}" => "203.0.113.${index}/32" }
   }
 }

@@ -54,7 +54,9 @@ resource "oci_core_instance" "gateway" {
     subnet_id        = each.value.subnet.id
     private_ip       = local.addresses[each.key]
     assign_public_ip = false
-    nsg_ids          = [var.nsg_id, oci_core_network_security_group.administration.id]
+    nsg_ids = concat(
+      [var.nsg_id, oci_core_network_security_group.administration.id], var.further_nsg_ids
+    )
   }
 
   instance_options {

@@ -6,6 +6,14 @@ resource "oci_kms_vault" "this" {
   vault_type     = "DEFAULT"
 }
 
+# The name of a new vault's endpoint takes a while to resolve, and the provider does not retry that.
+resource "time_sleep" "vault_dns" {
+  count = var.vault == null ? 1 : 0
+
+  create_duration = "3m"
+  triggers        = { endpoint = oci_kms_vault.this[0].management_endpoint }
+}
+
 resource "oci_kms_key" "this" {
   count = var.vault == null ? 1 : 0
 
@@ -18,6 +26,8 @@ resource "oci_kms_key" "this" {
     algorithm = "AES"
     length    = 32
   }
+
+  depends_on = [time_sleep.vault_dns]
 }
 
 locals {

@@ -7,5 +7,9 @@ terraform {
       version               = "~> 8.0"
       configuration_aliases = [oci.home]
     }
+    time = {
+      source  = "hashicorp/time"
+      version = "~> 0.13"
+    }
   }
 }

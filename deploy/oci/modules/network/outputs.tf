@@ -29,6 +29,11 @@ output "gateways_nsg_id" {
   value       = oci_core_network_security_group.gateways.id
 }
 
+output "gateways_tcp_nsg_id" {
+  description = "The OCID of the group that opens it for TCP, if there are more than 39 peers."
+  value       = oci_core_network_security_group.gateways_tcp.id
+}
+
 output "drg_id" {
   description = "The OCID of the dynamic routing gateway, or null without one."
   value       = one(oci_core_drg.this[*].id)

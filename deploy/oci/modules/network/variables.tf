@@ -44,6 +44,14 @@ variable "overlay_peers" {
   EOT
   type        = map(string)
   default     = {}
+
+  validation {
+    condition     = length(var.overlay_peers) <= 118
+    error_message = <<-EOT
+      There are ${length(var.overlay_peers)} peers, but the security groups have room for 118: give
+      ranges that cover several gateways.
+    EOT
+  }
 }
 
 variable "overlay_protocols" {

@@ -14,6 +14,8 @@ resource "oci_containerengine_cluster" "this" {
   name               = var.name
   kubernetes_version = var.kubernetes_version
   vcn_id             = var.vcn.id
+  # Basic clusters discard changes to their DNS. OKE can upgrade one, but not the reverse.
+  type = local.has_new_defaults ? "ENHANCED_CLUSTER" : null
 
   cluster_pod_network_options {
     cni_type = "FLANNEL_OVERLAY"
@@ -72,7 +74,7 @@ resource "oci_containerengine_node_pool" "this" {
 
   node_config_details {
     size    = var.nodes
-    nsg_ids = [var.nsg_id, oci_core_network_security_group.nodes.id]
+    nsg_ids = concat([var.nsg_id, oci_core_network_security_group.nodes.id], var.further_nsg_ids)
 
     # OKE spreads the nodes over these availability domains and their fault domains.
     dynamic "placement_configs" {
@@ -96,6 +98,31 @@ resource "oci_containerengine_node_pool" "this" {
 locals {
   # Earlier charts reject the key, even if it is empty.
   defaults_values = var.defaults == null ? [] : [yamlencode({ defaults = var.defaults })]
+
+  has_new_defaults = var.defaults != null && var.defaults != "0.2"
+
+  # Without the PROXY protocol, all users of a Gateway have the address of its load balancer.
+  ingress_values = var.vcn.load_balancer_cidr == null ? [] : [yamlencode({
+    ingress = {
+      config = "proxy-protocol-from = [\"${var.vcn.load_balancer_cidr}\"]"
+      service = {
+        annotations = {
+          for key, value in {
+            connection-proxy-protocol-version = "2"
+            connection-idle-timeout           = "3600"
+            shape                             = "flexible"
+            shape-flex-min                    = "10"
+            shape-flex-max                    = "1000"
+          } : "service.beta.kubernetes.io/oci-load-balancer-${key}" => value
+        }
+      }
+    }
+  })]
+
+  platform_values = !local.has_new_defaults ? [] : concat(local.ingress_values, [yamlencode({
+    faultDomainLabel = "oci.oraclecloud.com/fault-domain"
+    agent            = { raiseSocketBuffers = true }
+  })])
 }
 
 resource "helm_release" "causeway" {
@@ -122,7 +149,7 @@ resource "helm_release" "causeway" {
         nodeAddress = var.public_addresses ? "ExternalIP" : "InternalIP"
       }
     }
-  })], local.defaults_values, var.chart.values)
+  })], local.defaults_values, local.platform_values, var.chart.values)
 
   depends_on = [
     oci_containerengine_node_pool.this,

@@ -46,6 +46,12 @@ variable "subnets" {
   type        = map(object({ id = string, cidr = string, availability_domain = string }))
 }
 
+variable "further_nsg_ids" {
+  description = "The OCIDs of up to three more network security groups."
+  type        = list(string)
+  default     = []
+}
+
 variable "nsg_id" {
   description = "The OCID of the network security group that opens the overlay port."
   type        = string

@@ -47,6 +47,7 @@ module "instances" {
   vcn_id             = module.network.vcn_id
   subnets            = module.network.subnets
   nsg_id             = module.network.gateways_nsg_id
+  further_nsg_ids    = [module.network.gateways_tcp_nsg_id]
   public_addresses   = local.is_public
   gateways           = var.gateways
   operators          = var.operators
@@ -81,6 +82,7 @@ module "oke" {
   }
   subnets            = module.network.subnets
   nsg_id             = module.network.gateways_nsg_id
+  further_nsg_ids    = [module.network.gateways_tcp_nsg_id]
   public_addresses   = local.is_public
   gateways           = var.gateways
   operators          = var.operators

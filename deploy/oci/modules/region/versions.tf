@@ -7,6 +7,10 @@ terraform {
       version               = "~> 8.0"
       configuration_aliases = [oci.home]
     }
+    time = {
+      source  = "hashicorp/time"
+      version = "~> 0.13"
+    }
     helm = {
       source  = "hashicorp/helm"
       version = "~> 3.0"
