@@ -330,7 +330,7 @@ spec:
                             type: array
                           path:
                             nullable: true
-                            description: A prefix for the request's path.
+                            description: A prefix for the request's path, or the whole path if it gets x-forwarded-uri.
                             type: string
                         type: object
                       protocol:
@@ -496,7 +496,9 @@ spec:
                         properties:
                           cidr:
                             nullable: true
-                            description: A network of callers without a sidecar; excludes the other fields.
+                            description: >-
+                              A network of callers without a sidecar. With other fields, which cannot include
+                              spiffeId, a network of the clients of the ingress that those fields name.
                             type: string
                           cluster:
                             nullable: true
@@ -1005,7 +1007,9 @@ spec:
                                       properties:
                                         replaceFullPath:
                                           nullable: true
-                                          description: Replaces the whole path.
+                                          description: >-
+                                            Replaces the whole path. $1 to $9 stand for the groups of a regular expression
+                                            that the path has matched.
                                           type: string
                                         replacePrefixMatch:
                                           nullable: true
@@ -1246,7 +1250,7 @@ spec:
                                     type: array
                                   path:
                                     nullable: true
-                                    description: A prefix for the request's path.
+                                    description: A prefix for the request's path, or the whole path if it gets x-forwarded-uri.
                                     type: string
                                 type: object
                               protocol:
@@ -1464,7 +1468,9 @@ spec:
                                 properties:
                                   replaceFullPath:
                                     nullable: true
-                                    description: Replaces the whole path.
+                                    description: >-
+                                      Replaces the whole path. $1 to $9 stand for the groups of a regular expression
+                                      that the path has matched.
                                     type: string
                                   replacePrefixMatch:
                                     nullable: true
@@ -1589,7 +1595,9 @@ spec:
                                 properties:
                                   replaceFullPath:
                                     nullable: true
-                                    description: Replaces the whole path.
+                                    description: >-
+                                      Replaces the whole path. $1 to $9 stand for the groups of a regular expression
+                                      that the path has matched.
                                     type: string
                                   replacePrefixMatch:
                                     nullable: true
@@ -1741,6 +1749,11 @@ spec:
                       maxItems: 64
                       minItems: 0
                       type: array
+                    maxBodyBytes:
+                      nullable: true
+                      description: Requests with a larger body get 413.
+                      minimum: 0
+                      type: integer
                     name:
                       nullable: true
                       description: The rule's name in logs and metrics, unique in the route.

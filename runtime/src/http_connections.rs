@@ -1,8 +1,11 @@
 //! Connection limits, timeouts and graceful shutdown for the HTTP and HTTPS servers.
 
 mod limit;
+mod preamble;
 
 pub(crate) use limit::ConnectionLimiter;
+pub(crate) use preamble::PreambleAcceptor;
+pub use preamble::PreambleReader;
 
 use axum_server::{Handle, Server};
 use std::io;

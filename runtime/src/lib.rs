@@ -41,6 +41,7 @@ pub use handover::{
     HandoverError, HandoverListener, HandoverSet, HandoverSocket, PostReadySockets, Predecessor,
     RetainedFlow, Successor, take_over,
 };
+pub use http_connections::PreambleReader;
 pub use https::serve_https;
 pub use logs::{InSpan, LogError, LogFormat, init_logs};
 pub use metrics::Metrics;

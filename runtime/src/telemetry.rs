@@ -5,7 +5,9 @@
 
 use crate::bind::{BindError, bind_error, bind_tcp};
 use crate::config::ConfigDuration;
-use crate::http_connections::{ConnectionLimiter, serve_until_cancelled, with_timeouts};
+use crate::http_connections::{
+    ConnectionLimiter, PreambleAcceptor, PreambleReader, serve_until_cancelled, with_timeouts,
+};
 use crate::metrics::{self, Metrics};
 use crate::readiness::Readiness;
 use axum::extract::{Query, State};
@@ -33,6 +35,7 @@ pub struct TelemetryServer {
     metrics: MethodRouter,
     readiness: Readiness,
     routes: Router,
+    preamble: Option<PreambleReader>,
 }
 
 /// Query parameters of `/ready`.
@@ -77,13 +80,19 @@ impl TelemetryServer {
     ) -> io::Result<Self> {
         let addr = listener.local_addr()?;
         let metrics = get(scrape).with_state(metrics);
-        Ok(Self { listener, addr, metrics, readiness, routes: Router::new() })
+        Ok(Self { listener, addr, metrics, readiness, routes: Router::new(), preamble: None })
     }
 
     /// Also serves `routes`. Handlers get the client address as `ConnectInfo<SocketAddr>`.
     #[must_use]
     pub fn with_routes(self, routes: Router) -> Self {
         Self { routes, ..self }
+    }
+
+    /// Lets `reader` consume what precedes HTTP on each connection.
+    #[must_use]
+    pub fn with_preamble(self, reader: PreambleReader) -> Self {
+        Self { preamble: Some(reader), ..self }
     }
 
     /// Lets `guard` add middleware to `/metrics`.
@@ -108,8 +117,9 @@ impl TelemetryServer {
             .route("/live", get(|| async { "alive\n" }))
             .route("/ready", get(ready).with_state((self.readiness, token.clone())));
         let handle = Handle::new();
-        let server =
-            axum_server::from_tcp(self.listener)?.acceptor(ConnectionLimiter::new(MAX_CONNECTIONS));
+        let limiter = ConnectionLimiter::new(MAX_CONNECTIONS);
+        let acceptor = PreambleAcceptor { limiter, reader: self.preamble };
+        let server = axum_server::from_tcp(self.listener)?.acceptor(acceptor);
         let serving = with_timeouts(server, &handle)
             .serve(router.into_make_service_with_connect_info::<SocketAddr>());
         serve_until_cancelled(serving, handle, token).await

@@ -1,22 +1,38 @@
 //! The messages of external authorization. `outbound::http::auth_client` sends them.
 
+mod client_headers;
 mod grpc;
+mod query_edits;
+
+pub(crate) use client_headers::ClientHeaderEdits;
 
 use crate::local_response::LocalResponse;
 use bytes::Bytes;
 use causeway_http::REASON;
 use causeway_model::route::{AuthProtocol, EditableHeader, ExternalAuth, HeaderKey, HttpAuth};
-use causeway_model::{ReasonCode, SpiffeId};
-use http::header::{AUTHORIZATION, CONTENT_LENGTH, HOST};
+use causeway_model::{Defaults, ReasonCode, RequestPath, ServiceName, SpiffeId};
+use client_headers::HeaderAction;
+use http::header::{AUTHORIZATION, CONTENT_LENGTH, HOST, SET_COOKIE};
 use http::uri::{Authority, PathAndQuery};
-use http::{HeaderMap, HeaderName, Request, Response, StatusCode, request};
+use http::{HeaderMap, HeaderName, Request, Response, StatusCode, Uri, request};
+use query_edits::QueryEdits;
 use std::fmt::Display;
+use std::net::SocketAddr;
+
+/// In an HTTP server's consent: headers that the application must not get. Envoy defines it.
+const HEADERS_TO_REMOVE: &str = "x-envoy-auth-headers-to-remove";
+/// Tells an HTTP server the path and query, if it is listed.
+const FORWARDED_URI: HeaderName = HeaderName::from_static("x-forwarded-uri");
 
 /// The request in question.
 pub(crate) struct AuthSubject<'a> {
     pub(crate) parts: &'a request::Parts,
     /// Its identity, or only its address.
     pub(crate) caller: &'a SpiffeId,
+    pub(crate) source: Option<SocketAddr>,
+    /// The address that it is for, if that is known.
+    pub(crate) destination: Option<SocketAddr>,
+    pub(crate) service: Option<&'a ServiceName>,
     pub(crate) body: Bytes,
     /// The number of checks that have led to it; 0 for the request of an application.
     pub(crate) depth: u64,
@@ -28,20 +44,23 @@ impl AuthSubject<'_> {
         self.parts.uri.authority().map(Authority::as_str).or_else(header).unwrap_or_default()
     }
 
-    fn target(&self) -> &str {
-        self.parts.uri.path_and_query().map_or("/", PathAndQuery::as_str)
-    }
-
-    /// The request for the server.
-    pub(crate) fn into_request(self, spec: &ExternalAuth) -> http::Result<Request<Bytes>> {
+    /// The request for the server, from the workload `own`. It has the normal form of the path.
+    pub(crate) fn into_request(
+        self,
+        spec: &ExternalAuth,
+        path: &RequestPath,
+        own: &SpiffeId,
+        defaults: Defaults,
+    ) -> http::Result<Request<Bytes>> {
+        let query = self.parts.uri.query().map(|query| format!("?{query}"));
+        let target = format!("{path}{}", query.unwrap_or_default());
         if spec.protocol == AuthProtocol::Grpc {
-            return grpc::request(spec, &self);
+            return grpc::request(spec, &self, target, own);
         }
         let HttpAuth { path, allowed_headers, .. } = spec.http.clone().unwrap_or_default();
-        let prefix = path.as_ref().map_or("", |path| path.as_str().trim_end_matches('/'));
+        let path = path.as_ref().map_or("/", |path| path.as_str());
         let mut request = Request::builder()
             .method(&self.parts.method)
-            .uri(format!("{prefix}{}", self.target()))
             .header(HOST, self.host())
             .header(CONTENT_LENGTH, self.body.len());
         for (name, value) in &self.parts.headers {
@@ -49,18 +68,27 @@ impl AuthSubject<'_> {
                 request = request.header(name, value);
             }
         }
-        request.body(self.body)
+        if defaults < Defaults::V0_3 || !is_listed(&allowed_headers, &FORWARDED_URI) {
+            return request.uri(format!("{}{target}", path.trim_end_matches('/'))).body(self.body);
+        }
+        // The server cannot take it for one of its own paths, such as that of its health check.
+        let mut request = request.uri(path).body(self.body)?;
+        request.headers_mut().insert(FORWARDED_URI, target.try_into()?);
+        Ok(request)
     }
 }
 
 /// What the server changes in a request that it allows.
 #[derive(Default)]
-pub(crate) struct AuthHeaderEdits {
+pub(crate) struct AuthEdits {
     remove: Vec<String>,
     add: HeaderMap,
+    query: QueryEdits,
+    /// For the response, whoever sends it.
+    pub(crate) for_client: ClientHeaderEdits,
 }
 
-impl AuthHeaderEdits {
+impl AuthEdits {
     /// Reads the server's `response`, with its trailers among its headers.
     ///
     /// # Errors
@@ -87,7 +115,7 @@ impl AuthHeaderEdits {
     pub(crate) fn unchecked(spec: &ExternalAuth) -> Self {
         let listed = spec.http.iter().flat_map(|http| &http.allowed_response_headers);
         let remove = listed.map(|name| name.as_str().to_ascii_lowercase()).collect();
-        Self { remove, add: HeaderMap::new() }
+        Self { remove, ..Self::default() }
     }
 
     fn of_http(spec: &ExternalAuth, headers: &HeaderMap) -> Self {
@@ -95,16 +123,30 @@ impl AuthHeaderEdits {
         if remove.is_empty() {
             let names = headers.keys().map(ToString::to_string);
             remove.extend(names.filter(|name| {
-                !name.starts_with("content-") && name != "date" && name != "server"
+                !name.starts_with("content-")
+                    && !["date", "server", "set-cookie", HEADERS_TO_REMOVE].contains(&name.as_str())
             }));
         }
         let add = headers
             .iter()
             .filter(|(name, _)| remove.iter().any(|removed| removed == name.as_str()));
-        Self { add: add.map(|(name, value)| (name.clone(), value.clone())).collect(), remove }
+        let add = add.map(|(name, value)| (name.clone(), value.clone())).collect();
+        let lists = headers.get_all(HEADERS_TO_REMOVE).iter().filter_map(|list| list.to_str().ok());
+        remove.extend(lists.flat_map(|list| list.split(',')).map(|name| name.trim().to_owned()));
+        // a renewed session is lost unless the client gets it
+        let mut for_client = ClientHeaderEdits::default();
+        for cookie in headers.get_all(SET_COOKIE) {
+            for_client.push(SET_COOKIE, cookie.clone(), HeaderAction::Append);
+        }
+        Self { remove, add, query: QueryEdits::default(), for_client }
     }
 
-    pub(crate) fn apply(self, headers: &mut HeaderMap) {
+    /// The new path and query, if the server changes those of `uri`.
+    pub(crate) fn target(&self, uri: &Uri) -> Option<PathAndQuery> {
+        self.query.apply(uri)
+    }
+
+    pub(crate) fn apply(&self, headers: &mut HeaderMap) {
         tracing::debug!(names = ?self.remove, "replacing the authorization server's headers");
         // applications may read `_` as `-`
         let canonical = |name: &str| name.to_ascii_lowercase().replace('_', "-");

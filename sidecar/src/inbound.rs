@@ -62,7 +62,7 @@ use crate::relay::{RelayContext, RelayPrelude, relay, reset_tcp};
 use crate::routing::ClientRateLimits;
 use crate::udp::FlowLimits;
 use crate::wake_filter::poll_when_woken;
-use application::AppPoolKey;
+use application::ConnectionUsers;
 use authorization::{CallPolicies, authorize_opaque, wait_revoked};
 use call::{InboundCall, port_of};
 use causeway_model::{Defaults, Protocol, ReasonCode, ServiceName};
@@ -224,11 +224,10 @@ pub(crate) async fn serve_stream(
     match &first {
         Ok(Ok(DataMessage::HalfClosed(half))) => return peer.half_closed().insert(half.stream),
         Ok(Ok(DataMessage::Unpin(pin))) => {
-            let server = || inbound.app.pick_server(&pin.service, pin.port, Some(pin.id));
-            let Some(addr) = inbound.app.addr(&pin.service, pin.port).or_else(server) else {
-                return;
-            };
-            return inbound.app.pool().close(&AppPoolKey::Pinned(addr, pin.id));
+            let users = ConnectionUsers::Pinned(pin.id);
+            let app = &inbound.app;
+            let target = app.request_target((&pin.service, pin.port), users, Some(pin.id), None);
+            return target.iter().for_each(|target| app.pool().close(&target.key));
         }
         _ => {}
     }
@@ -408,7 +407,7 @@ async fn connect_to_application(
 ) -> Result<(TcpStream, OwnedSemaphorePermit), StreamRefusal> {
     let permit =
         Arc::clone(&call.inbound.streams).try_acquire_owned().map_err(|_| CloseCode::Overloaded)?;
-    let server = call.inbound.app.pick_server(&header.service, header.port, None);
+    let server = call.inbound.app.pick_server(&header.service, header.port);
     let (tcp, descriptor) = call.dial(server).await?;
     access.descriptor = Some(descriptor);
     access.mark_connected();

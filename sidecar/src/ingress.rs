@@ -7,12 +7,15 @@
 mod assigned;
 mod certificates;
 mod client;
+mod client_ca_file;
+mod client_certificate;
 mod forwarded;
 mod handshakes;
 mod hosts;
 mod limits;
 mod proxy_protocol;
 mod socket;
+mod tls;
 mod upload_timeout;
 
 pub(crate) use assigned::AssignedConfiguration;
@@ -22,5 +25,6 @@ pub(crate) use client::{IngressClient, IngressPort, IngressRequest};
 pub(crate) use handshakes::HandshakeFailures;
 pub(crate) use hosts::{AssignedRoutes, HostTable, HostTarget};
 pub(crate) use limits::{ClientPermit, IngressLimits};
-pub(crate) use proxy_protocol::read_proxy_header;
-pub(crate) use socket::ClientSocket;
+pub(crate) use proxy_protocol::{optional_proxy_header, read_proxy_header};
+pub(crate) use socket::limit_socket;
+pub(crate) use tls::{ListenerTls, SharedTls};

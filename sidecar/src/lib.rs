@@ -10,6 +10,7 @@
 //! share. Most other modules are building blocks of both directions.
 
 mod access_log;
+mod backend_dialer;
 mod caller_exit;
 mod descriptors;
 mod egress;
@@ -31,6 +32,7 @@ mod quota;
 mod relay;
 mod routing;
 mod served_services;
+mod shared_socket;
 mod socket_ownership;
 mod startup;
 mod status;

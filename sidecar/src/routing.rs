@@ -22,7 +22,7 @@ pub(crate) use table::{PortRouteTable, RoutedRequest};
 
 use crate::names::SubscribedService;
 use causeway_control::RouteCache;
-use causeway_model::{ServiceName, VipName};
+use causeway_model::{Defaults, ServiceName, VipName};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -38,6 +38,7 @@ type RouteTablesByPort = BTreeMap<u16, Arc<PortRouteTable>>;
 /// The routes of the services that the application uses.
 pub(crate) struct OutboundRouting {
     cached: watch::Receiver<Arc<RouteCache>>,
+    defaults: watch::Receiver<Defaults>,
     subscribe: Box<SubscribeFn>,
     tables: Mutex<BTreeMap<ServiceName, RouteTablesByPort>>,
 }
@@ -46,9 +47,15 @@ impl OutboundRouting {
     /// Follows `cached`, using `subscribe` for the routes' backends.
     pub(crate) fn new(
         cached: watch::Receiver<Arc<RouteCache>>,
+        defaults: watch::Receiver<Defaults>,
         subscribe: Box<SubscribeFn>,
     ) -> Self {
-        Self { cached, subscribe, tables: Mutex::default() }
+        Self { cached, defaults, subscribe, tables: Mutex::default() }
+    }
+
+    /// The cluster's choice of default behavior.
+    pub(crate) fn defaults(&self) -> Defaults {
+        *self.defaults.borrow()
     }
 
     /// Subscribes to `service` in all clusters.
@@ -77,7 +84,7 @@ impl OutboundRouting {
             port,
             cached,
             before.map(AsRef::as_ref),
-            &self.subscribe,
+            &|name, _| (self.subscribe)(name),
         ));
         tables.entry(service.clone()).or_default().insert(port, Arc::clone(&table));
         Some(table)

@@ -31,6 +31,7 @@ use crate::config::{IngressSettings, SidecarConfig};
 use crate::health::{self, RefusingPorts};
 use crate::inbound::AppConnector;
 use crate::inbound::{MetricsGuard, PlaintextProxy};
+use crate::ingress::optional_proxy_header;
 use crate::outbound::OutboundAdmission;
 use crate::peer::own_addresses;
 use crate::served_services::{ServedHealth, watch_exposure};
@@ -150,7 +151,9 @@ async fn start(
     // traffic outside the mesh needs no gateway
     let capture = capture.begin(&config, &admission, &runtime, &metrics)?;
     let plaintext = plaintext::start(&config, &mut sockets, &admission, &drain, &runtime)?;
-    serve_telemetry(&config, &metrics, &readiness, &runtime, &mut sockets, &plaintext)?;
+    let balancers = listeners.ingress.iter().flat_map(|one| &one.settings.proxy_protocol_from);
+    let preamble = optional_proxy_header(balancers.copied().collect());
+    serve_telemetry(&config, &metrics, &readiness, &runtime, &mut sockets, &plaintext, preamble)?;
     let closed = addresses::closed(&config);
     let closed_sockets = closed_sockets::ClosedSocketUpdater::new(&config, ownership.clone());
     let udp_ports = udp_ports::resume(&config);
@@ -225,10 +228,11 @@ async fn start(
         tasks: &tasks,
         readiness: &readiness,
     };
+    let hosts = capture.egress.hosts.clone();
     let (quiescence, flows) = data_path.start(&runtime, listeners, capture, &metrics);
     drop(attached);
     let hot_restart = SidecarHotRestart::new(sockets, config.state_dir.clone(), ownership.clone());
-    let hot_restart = hot_restart.run(readiness.clone(), control.clone(), drain, flows);
+    let hot_restart = hot_restart.run(readiness.clone(), control.clone(), drain, flows, hosts);
     tasks.spawn("succession", tasks.token().run_until_cancelled_owned(hot_restart).map(drop));
     tasks.spawn("readiness", log_when_ready(readiness.clone(), control.workload(), tasks.token()));
     Ok(RunningSidecar {
@@ -264,13 +268,14 @@ fn serve_telemetry(
     ListenerTasks { tasks, ownership, .. }: &ListenerTasks,
     sockets: &mut StartupSockets,
     plaintext: &Arc<PlaintextProxy>,
+    preamble: causeway_runtime::PreambleReader,
 ) -> Result<(), SidecarError> {
     let Some(addr) = config.telemetry else { return Ok(()) };
     let listener = sockets.tcp("telemetry", "--telemetry", "telemetry".to_owned(), addr)?;
     let server = TelemetryServer::from_listener(listener, metrics.clone(), readiness.clone())?;
     let port = server.local_addr().port();
     let guard = MetricsGuard::new(Arc::clone(plaintext), port, &config.inbound.metrics_from);
-    let server = server.with_routes(health::probe_routes(config));
+    let server = server.with_routes(health::probe_routes(config)).with_preamble(preamble);
     let server = server.guard_metrics(|route| guard.protect(route));
     let ownership = ownership.clone();
     let end = tasks.token();

@@ -11,17 +11,19 @@ use crate::ingress::{CertificateFiles, HandshakeFailures};
 use crate::metrics::{SidecarMetrics, TrafficDirection};
 use crate::outbound::PeerPool;
 use crate::peer::{MeshMembership, PeerConnection};
+use crate::routing::OutboundRoute;
 use causeway_dns::DnsMetrics;
+use causeway_model::ServiceName;
 use causeway_runtime::Metrics;
 use causeway_runtime::clock::{next_tick, unix_now, unix_secs};
 use causeway_runtime::cpu_wait::CpuWaitMeter;
 use causeway_transport::{GatewayPathStatus, Overlay};
 use causeway_wire::telemetry::{
-    IDLE_STATUS_INTERVAL, MAX_PEER_PATHS, SidecarProblem, SidecarStatus,
+    IDLE_STATUS_INTERVAL, MAX_PEER_PATHS, MAX_ROUTE_PARENTS, SidecarProblem, SidecarStatus,
 };
 use metrics::StatusMetrics;
 use paths::{PathSample, PathSampler};
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -43,8 +45,18 @@ pub(crate) struct StatusMonitor {
     pub(crate) certificates: Option<CertificateFiles>,
     /// The failed handshakes of an ingress.
     pub(crate) handshakes: Option<Arc<HandshakeFailures>>,
+    /// Where the entries of an ingress lead.
+    pub(crate) entries: Vec<OutboundRoute>,
     pub(crate) egress: Arc<EgressControl>,
     pub(crate) metrics: SidecarMetrics,
+}
+
+/// The names among `entries` that no cluster offers.
+fn route_parents(entries: &[OutboundRoute]) -> Vec<ServiceName> {
+    let is_unserved =
+        |entry: &&OutboundRoute| entry.view.borrow().iter().all(|view| view.offers.is_empty());
+    let names: BTreeSet<_> = entries.iter().filter(is_unserved).map(|one| &one.service).collect();
+    names.into_iter().take(MAX_ROUTE_PARENTS).cloned().collect()
 }
 
 impl StatusMonitor {
@@ -56,11 +68,13 @@ impl StatusMonitor {
         let (measured, latest) = watch::channel((Vec::new(), 0));
         let inbound = self.metrics.direction(TrafficDirection::Inbound);
         let is_ingress = self.handshakes.is_some();
+        let entries = std::mem::take(&mut self.entries);
         self.metrics.traffic.set_status_source(move |status: &mut SidecarStatus| {
             (status.paths, status.cpu_wait_percent) = latest.borrow().clone();
             let open_calls = inbound.open.get() + inbound.requests_open.get();
             status.open_calls = u32::try_from(open_calls).ok();
             status.is_ingress = is_ingress;
+            status.route_parents = route_parents(&entries).try_into().unwrap_or_default();
         });
         // the overlay's buffers keep their size until a restart
         let small_buffers = problems::small_socket_buffers(self.overlay.local_addr());

@@ -28,6 +28,7 @@ const VALUES: &[&str] = &[
     "HOST",
     "ID",
     "IMAGE",
+    "IP",
     "KEY",
     "METHOD",
     "N",

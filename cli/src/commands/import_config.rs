@@ -196,6 +196,9 @@ mod tests {
                 conversion.findings.iter().map(|finding| format!("# {finding}\n")).collect();
             let text = findings + &render(&conversion, args.format);
             let expected = path.parent().unwrap().join("expected").join(path.file_name().unwrap());
+            if std::env::var_os("UPDATE_GOLDEN").is_some() {
+                std::fs::write(&expected, &text).unwrap();
+            }
             let known = std::fs::read_to_string(&expected).unwrap_or_default();
             assert_eq!(text, known, "{}", expected.display());
         }

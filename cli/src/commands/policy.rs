@@ -48,6 +48,9 @@ pub(crate) struct PolicyTestArgs {
     /// without a sidecar
     #[arg(long, value_name = "IDENTITY")]
     from: String,
+    /// If --from is an ingress, the address of its client
+    #[arg(long, value_name = "IP")]
+    client: Option<std::net::IpAddr>,
     /// The destination; append /udp for a UDP port
     #[arg(long, value_name = "SERVICE.NAMESPACE:PORT")]
     to: String,
@@ -93,6 +96,7 @@ impl PolicyTestArgs {
             || !self.claims.is_empty();
         Ok(AccessTestRequest {
             from: self.from.clone(),
+            client: self.client.map(|ip| ip.to_string()),
             to: self.to.clone(),
             request: given.then_some(request),
         })

@@ -182,7 +182,7 @@ spec:
                             type: array
                           path:
                             #0.3 nullable: true
-                            description: A prefix for the request's path.
+                            description: A prefix for the request's path, or the whole path if it gets x-forwarded-uri.
                             type: string
                         type: object
                       protocol:
@@ -348,7 +348,9 @@ spec:
                         properties:
                           cidr:
                             #0.3 nullable: true
-                            description: A network of callers without a sidecar; excludes the other fields.
+                            description: >-
+                              A network of callers without a sidecar. With other fields, which cannot include
+                              spiffeId, a network of the clients of the ingress that those fields name.
                             type: string
                           cluster:
                             #0.3 nullable: true
@@ -856,7 +858,9 @@ spec:
                                       properties:
                                         replaceFullPath:
                                           #0.3 nullable: true
-                                          description: Replaces the whole path.
+                                          description: >-
+                                            Replaces the whole path. $1 to $9 stand for the groups of a regular expression
+                                            that the path has matched.
                                           type: string
                                         replacePrefixMatch:
                                           #0.3 nullable: true
@@ -1097,7 +1101,7 @@ spec:
                                     type: array
                                   path:
                                     #0.3 nullable: true
-                                    description: A prefix for the request's path.
+                                    description: A prefix for the request's path, or the whole path if it gets x-forwarded-uri.
                                     type: string
                                 type: object
                               protocol:
@@ -1315,7 +1319,9 @@ spec:
                                 properties:
                                   replaceFullPath:
                                     #0.3 nullable: true
-                                    description: Replaces the whole path.
+                                    description: >-
+                                      Replaces the whole path. $1 to $9 stand for the groups of a regular expression
+                                      that the path has matched.
                                     type: string
                                   replacePrefixMatch:
                                     #0.3 nullable: true
@@ -1440,7 +1446,9 @@ spec:
                                 properties:
                                   replaceFullPath:
                                     #0.3 nullable: true
-                                    description: Replaces the whole path.
+                                    description: >-
+                                      Replaces the whole path. $1 to $9 stand for the groups of a regular expression
+                                      that the path has matched.
                                     type: string
                                   replacePrefixMatch:
                                     #0.3 nullable: true
@@ -1592,6 +1600,11 @@ spec:
                       maxItems: 64
                       minItems: 0
                       type: array
+                    maxBodyBytes:
+                      #0.3 nullable: true
+                      description: Requests with a larger body get 413.
+                      minimum: 0
+                      type: integer
                     name:
                       #0.3 nullable: true
                       description: The rule's name in logs and metrics, unique in the route.

@@ -16,6 +16,9 @@ profile: default
 defaults: ""
 # Lets OpenShift choose the users of the chart's pods, and allows the node agents to be privileged.
 openshift: false
+# A label of all nodes that names their fault domain within a zone. Gateways, proxies and ingresses
+# are then spread over those too.
+faultDomainLabel: ""
 
 # Replaces "causeway" in object names, which start with the release name.
 nameOverride: ""
@@ -132,7 +135,8 @@ injector:
   # Annotations that pods in namespaces with injection must not have, without causeway.mesh/. With
   # inject, they cannot opt out of their sidecar either. Needs Kubernetes 1.30.
   locked: []
-  # The CPU request of each sidecar. A pod annotation overrides it.
+  # The CPU request of each sidecar. A pod annotation overrides it. Autoscalers that target a pod's
+  # CPU utilization count it too: use their metric type ContainerResource.
   cpu: 10m
   # The memory request of each sidecar. A pod annotation overrides it.
   memory: 32Mi
@@ -149,6 +153,8 @@ injector:
 agent:
   # Whether to install the agents.
   enabled: true
+  # Whether they raise net.core.rmem_max and wmem_max of their nodes to 16 MiB, for bulk throughput.
+  raiseSocketBuffers: false
   # The CPU and memory of each container.
   resources:
     requests: { cpu: 5m, memory: 16Mi }
@@ -196,7 +202,8 @@ proxy:
 
 # The pods and the Service that each Gateway of the Gateway API gets.
 ingress:
-  # Needs the Gateway API's CRDs. Lets the controller read all Secrets and create Deployments.
+  # Needs the Gateway API's CRDs. Lets the controller read all Secrets and ConfigMaps, and create
+  # Deployments.
   enabled: false
   # The replicas of a new Deployment. Scale it afterwards like any other.
   replicas: 2

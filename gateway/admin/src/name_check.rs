@@ -19,7 +19,7 @@ use causeway_api::ApiWarning;
 use causeway_gateway_state::GatewayState;
 use causeway_model::SpiffeId;
 use causeway_runtime::suggest::{closest_name, did_you_mean, is_typo};
-use fields::{FIELDS, NameField};
+use fields::{FIELDS, NameField, ROUTE_PARENT};
 use known::{KnownNames, MAX_CANDIDATES};
 use serde_json::Value;
 use std::cell::Cell;
@@ -96,6 +96,18 @@ impl NameKind {
     }
 }
 
+/// Whether each rule of the route `spec` names its own backends, or redirects.
+fn needs_no_parent(spec: &Value) -> bool {
+    let is_complete = |rule: &Value| {
+        let mut filters = rule["filters"].as_array().into_iter().flatten();
+        !rule["backendRefs"][0].is_null()
+            || filters.any(|filter| {
+                !filter["requestRedirect"].is_null() || !filter["faultInjection"]["abort"].is_null()
+            })
+    };
+    spec["rules"].as_array().is_some_and(|rules| rules.iter().all(is_complete))
+}
+
 /// Checks names for one request.
 pub(crate) struct NameChecker {
     state: GatewayState,
@@ -170,6 +182,9 @@ impl NameChecker {
                 continue;
             };
             visit_strings(spec, path, "spec", None, &mut |path, value, parent| {
+                if field.path == ROUTE_PARENT && needs_no_parent(spec) {
+                    return warnings.extend(self.check_entry_name(path, value));
+                }
                 warnings.extend(self.check_field(field, path, value, parent));
             });
         }
@@ -193,6 +208,16 @@ impl NameChecker {
     ) -> Option<ApiWarning> {
         let is_local = self.may_be_local(None, identity);
         is_local.then(|| self.check(NameKind::Identity, path, identity, effect)).flatten()
+    }
+
+    /// Checks the parent of a route that an ingress can use without a service of that name.
+    fn check_entry_name(&self, path: &str, name: &str) -> Option<ApiWarning> {
+        let effect = "the route applies only at an ingress that has an entry for that name";
+        let warning = self.check(NameKind::Service, path, name, effect)?;
+        let name = name.parse().ok();
+        let statuses = self.state.telemetry.statuses();
+        let mut entries = statuses.latest.values().flat_map(|one| one.status.route_parents.iter());
+        (!entries.any(|entry| Some(entry) == name.as_ref())).then_some(warning)
     }
 
     fn check_field(

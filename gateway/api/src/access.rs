@@ -13,6 +13,9 @@ pub struct AccessTestRequest {
     /// The caller: a SPIFFE ID, `NAMESPACE/ACCOUNT` in this cluster, or the IP address of an
     /// unauthenticated caller.
     pub from: String,
+    /// If the caller is an ingress, the IP address of its client.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client: Option<String>,
     /// `SERVICE.NAMESPACE:PORT`, with `/udp` for a UDP port.
     pub to: String,
     /// The HTTP request to evaluate. Without one, an opaque connection is evaluated.

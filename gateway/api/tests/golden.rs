@@ -455,6 +455,7 @@ fn exports_checks_and_problems() {
 #[test]
 fn access() {
     let request = AccessTestRequest {
+        client: None,
         from: "shop/web".into(),
         to: "pay.shop:80".into(),
         request: Some(HttpTestRequest {

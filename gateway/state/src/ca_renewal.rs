@@ -187,6 +187,7 @@ mod tests {
                     sealed_key: vec![2],
                     keep_secs: 0,
                     has_rsa_key: false,
+                    has_complex_subject: false,
                 };
                 replica.propose("test", unnamed).await.unwrap();
                 replica.propose("test", ActivateRoot { root_der: vec![1] }).await.unwrap();

@@ -128,6 +128,7 @@ pub(crate) async fn stage(
         sealed_key: replica.seal_keys()?.seal_ca_key(&ca.export_key())?,
         keep_secs,
         has_rsa_key: ca.key().is_rsa(),
+        has_complex_subject: ca.has_complex_subject(),
     };
     Ok(replica.propose(by, command).await.map(drop)?)
 }

@@ -5,7 +5,10 @@
 //! Deployments and status (`writer`).
 
 mod assignment;
+mod authorities;
+mod backend_tls;
 mod backends;
+mod ca_bundle;
 mod cache;
 mod condition_reason;
 mod gateways;
@@ -17,6 +20,7 @@ mod route_index;
 mod routes;
 #[cfg(test)]
 mod tests;
+mod tls_policy;
 mod workload;
 mod writer;
 

@@ -45,6 +45,9 @@ struct AgentArgs {
     /// The address of the node
     #[arg(long, env = "HOST_IP")]
     ip: IpAddr,
+    /// Raise the node's limits for socket buffers to 16 MiB
+    #[arg(long)]
+    raise_socket_buffers: bool,
     /// The log filter
     #[arg(long)]
     log: Option<String>,
@@ -154,6 +157,11 @@ fn main() -> ExitCode {
             Ok(())
         }
         Command::Agent(args) => {
+            if args.raise_socket_buffers
+                && let Err(error) = causeway_controller::raise_socket_buffers()
+            {
+                eprintln!("warning: {error}: raise it in the configuration of the node");
+            }
             causeway_controller::agent(args.ip, args.log.as_deref(), args.log_format)
         }
     };

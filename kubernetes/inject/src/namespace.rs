@@ -33,6 +33,10 @@ impl NamespaceSettings {
         mesh.clone().with(ConfigLayer::parse(origin, text)?)
     }
 
+    pub(crate) fn is_on_openshift(&self) -> bool {
+        self.user_range.is_some()
+    }
+
     /// The sidecar's user, whose traffic is exempt from capture. It is the last of a range, because
     /// OpenShift gives the first to the application.
     pub(crate) fn sidecar_user(&self) -> Result<u32, Error> {

@@ -7,6 +7,7 @@ pub(crate) use owner::PodOwner;
 use crate::annotations::PodAnnotations;
 use crate::capture::{capture_flags, redirected_ports};
 use crate::config::SECRETS_DIR;
+use crate::namespace::NamespaceSettings;
 use crate::pod_manifest::PodManifest;
 use crate::probes::rewrite_probes;
 use crate::{
@@ -61,15 +62,15 @@ pub(crate) fn add(
     }
     let first = manifest.containers.first().and_then(|container| container.name.clone());
     let first = first.ok_or(Error::Malformed("spec.containers"))?;
+    let of_namespace = settings.namespaces.get(namespace).cloned().unwrap_or_default();
     if manifest.all_containers().any(|container| container.is_named(SIDECAR_CONTAINER)) {
         let sidecar = sidecar_index(&manifest);
         let is_corrected =
             sidecar.is_some_and(|at| owner.correct(&mut pod["spec"]["initContainers"][at]));
         // Another webhook may have added containers since.
-        let is_changed = route_probes(pod) || is_corrected;
+        let is_changed = route_probes(pod, &of_namespace) || is_corrected;
         return Ok(if is_changed { Ok(()) } else { Err(SkipReason::Present) });
     }
-    let of_namespace = settings.namespaces.get(namespace).cloned().unwrap_or_default();
     let user = of_namespace.sidecar_user()?;
     check_users(&manifest, user)?;
 
@@ -104,7 +105,7 @@ pub(crate) fn add(
             }
         }
     }
-    route_probes(pod);
+    route_probes(pod, &of_namespace);
     mark_injected(pod, first).map(Ok)
 }
 
@@ -241,7 +242,7 @@ fn mount_secrets(sidecar: &mut Value, config: &LayeredConfig) -> Vec<Value> {
 }
 
 /// Hands the probes of captured ports to the sidecar in `pod`. Returns whether there were any.
-fn route_probes(pod: &mut Value) -> bool {
+fn route_probes(pod: &mut Value, namespace: &NamespaceSettings) -> bool {
     let manifest = PodManifest::read(pod);
     let Some(sidecar) = sidecar_index(&manifest) else { return false };
     let init = manifest.init_containers.iter();
@@ -249,11 +250,16 @@ fn route_probes(pod: &mut Value) -> bool {
     let args: Vec<&str> = own.flat_map(|one| &one.args).map(String::as_str).collect();
     let captured = redirected_ports(&args);
     let routed = args.iter().filter(|arg| arg.starts_with("--inbound.probes=")).count();
-    let has_sources = args.iter().any(|arg| arg.starts_with("--probe-from="));
+    let sources = args.iter().filter(|arg| arg.starts_with("--probe-from="));
+    let sources: Vec<String> = sources.map(|arg| (*arg).to_owned()).collect();
     let is_captured = |port| captured.iter().any(|ports| ports.contains(&port));
     let spec = &mut pod["spec"];
     let mut flags = rewrite_probes(spec, TELEMETRY_PORT, routed, is_captured);
-    flags.retain(|flag| !(has_sources && flag.starts_with("--probe-from=")));
+    if !flags.is_empty() && namespace.is_on_openshift() {
+        // OVN-Kubernetes gives the node the second address of its pods' subnet
+        flags.push("--probe-from=gateway+1".to_owned());
+    }
+    flags.retain(|flag| !sources.contains(flag));
     let args = spec["initContainers"][sidecar].get_mut("args");
     if let Some(args) = args.and_then(Value::as_array_mut) {
         args.extend(flags.iter().cloned().map(Value::from));

@@ -7,6 +7,7 @@
 mod chain;
 mod csr;
 mod key;
+mod leaf;
 mod operator;
 mod summary;
 
@@ -26,7 +27,7 @@ use data_encoding::HEXLOWER;
 use key::CaSigner;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyUsagePurpose, SanType, SerialNumber, SubjectPublicKeyInfo,
+    KeyUsagePurpose, SanType, SerialNumber, SubjectPublicKeyInfo,
 };
 use rustls_pki_types::CertificateDer;
 use std::fmt;
@@ -229,6 +230,11 @@ impl ClusterCa {
         CaSummary::of(&self.intermediates, &self.root)
     }
 
+    /// Whether the signer has a subject such as `DC=a, DC=b`, which releases before 0.3 refuse.
+    pub fn has_complex_subject(&self) -> bool {
+        chain::has_complex_subject(self.intermediates.first().unwrap_or(&self.root))
+    }
+
     /// The signing key.
     pub fn key(&self) -> &CaKey {
         &self.key
@@ -314,11 +320,9 @@ impl ClusterCa {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = usages;
         let signer = self.intermediates.first().unwrap_or(&self.root);
-        let issuer =
-            Issuer::from_ca_cert_der(signer, CaSigner(&self.key)).map_err(signing_error)?;
-        let leaf = params.signed_by(key, &issuer).map_err(signing_error)?;
-        let leaf = std::iter::once(leaf.der()).chain(&self.intermediates);
-        Ok(leaf.map(|cert| cert.to_vec()).collect())
+        let leaf = leaf::issue(&params, key, signer, &self.key).map_err(signing_error)?;
+        let intermediates = self.intermediates.iter().map(|cert| cert.to_vec());
+        Ok(std::iter::once(leaf).chain(intermediates).collect())
     }
 }
 

@@ -1,18 +1,25 @@
 //! rustls configurations: mesh client and server, HTTPS for the admin API, and a client for
 //! external servers.
 //!
-//! All but the external client use TLS 1.3 with the algorithms in `tls`. Resumption, tickets, early
-//! data and key logging are off: a resumed session would skip certificate verification.
+//! Those for the mesh itself use TLS 1.3 with the algorithms in `tls`. Resumption, tickets,
+//! early data and key logging are off: a resumed session would skip certificate verification.
 //! `resumption` turns them on for callers that check the certificates themselves.
 
+mod authorities;
+mod backend;
+mod client_authorities;
 mod handshake_error;
 mod public;
 mod resumption;
+mod revocation_lists;
 mod root_resolver;
 mod tunnel;
 mod verifier;
 mod web;
 
+pub use authorities::parse_authorities;
+pub use backend::backend_client_config;
+pub use client_authorities::{ClientAuthorities, VerifiedClient};
 pub use handshake_error::{explain_handshake_error, verify_error};
 pub use public::{PublicCertificate, PublicCertificateSet};
 pub use resumption::{TICKET_LIFETIME, with_resumption, with_tickets};

@@ -31,8 +31,9 @@ pub use cloud_instance::{
     verify_instance,
 };
 pub use config::{
-    ClientAuth, PublicCertificate, PublicCertificateSet, TICKET_LIFETIME, client_config,
-    explain_handshake_error, external_client_config, reporting_client_config, server_config,
+    ClientAuth, ClientAuthorities, PublicCertificate, PublicCertificateSet, TICKET_LIFETIME,
+    VerifiedClient, backend_client_config, client_config, explain_handshake_error,
+    external_client_config, parse_authorities, reporting_client_config, server_config,
     tunnel_client_config, tunnel_server_config, verify_error, web_server_config, with_resumption,
     with_tickets,
 };

@@ -30,7 +30,7 @@ pub use list::AccessList;
 pub use name::{AccessTarget, PolicyName};
 pub use network::IpNetwork;
 pub use operation::{AccessHostPattern, AccessPort, MethodName, OperationMatch};
-pub use path::{GrpcPattern, PathPattern, RequestPath, RequestPathError};
+pub use path::{GrpcPattern, PathPattern, PathReadings, RequestPath, RequestPathError};
 pub use pattern::{AccountPattern, DomainPattern, NamePattern};
 pub use selection::ClusterSelection;
 pub use tier::{NamespaceSelection, PolicyTier};

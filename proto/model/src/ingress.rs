@@ -39,6 +39,8 @@ pub enum IngressEntry {
     Route(RouteEntry),
     /// Describes a backend of routes.
     Backend(BackendEntry),
+    /// A listener for clients with certificates. Ingresses before 0.3 cannot read it.
+    MutualTlsListener(ListenerEntry, ClientValidation),
 }
 
 /// What a listener does with a connection.
@@ -51,6 +53,8 @@ pub enum IngressProtocol {
     Https,
     /// Relays TLS.
     Passthrough,
+    /// Relays all bytes.
+    Tcp,
 }
 
 impl IngressProtocol {
@@ -60,7 +64,18 @@ impl IngressProtocol {
             Self::Http => "--http",
             Self::Https => "--https",
             Self::Passthrough => "--tls-passthrough",
+            Self::Tcp => "--tcp",
         }
+    }
+
+    /// Whether its connections start with a TLS handshake.
+    pub fn has_tls(self) -> bool {
+        matches!(self, Self::Https | Self::Passthrough)
+    }
+
+    /// Whether listeners for different hosts can have the two protocols on one port.
+    pub fn shares_port_with(self, other: Self) -> bool {
+        self == other || self.has_tls() && other.has_tls()
     }
 }
 
@@ -71,11 +86,20 @@ pub struct ListenerEntry {
     pub port: u16,
     /// `None` for all other hosts.
     pub host: Option<HostPattern>,
-    /// Plain HTTP cannot share a port with the others.
+    /// All listeners on the port must [go together](IngressProtocol::shares_port_with).
     pub protocol: IngressProtocol,
     /// Each is a chain and its key, as PEM. Without any, the listener keeps those that it has.
     #[serde(default)]
     pub certificates: Vec<Arc<str>>,
+}
+
+/// Which clients a listener accepts.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClientValidation {
+    /// The CAs of their certificates, as PEM.
+    pub authorities: Arc<str>,
+    /// Whether clients without a valid certificate are served too.
+    pub is_optional: bool,
 }
 
 /// A route.
@@ -89,13 +113,13 @@ pub struct RouteEntry {
     pub listeners: Box<[Arc<str>]>,
     /// Its parent is the ingress, as `ACCOUNT.NAMESPACE`.
     pub spec: Arc<Route>,
-    /// Replaces `spec` if backends have `clusterset`, which ingresses before 0.3 cannot read.
+    /// Replaces `spec` if it has fields that ingresses before 0.3 cannot read, like `clusterset`.
     #[serde(default, skip_serializing_if = "Since::<5>::omit")]
     pub clusterset_spec: Option<Arc<Route>>,
 }
 
 /// A port of a service.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub struct BackendEntry {
     /// The service.
     pub service: ServiceName,
@@ -107,6 +131,36 @@ pub struct BackendEntry {
     /// Its servers, if it is outside the mesh.
     #[serde(default)]
     pub addresses: Vec<SocketAddr>,
+    /// Set if it expects its requests over TLS.
+    #[serde(default, skip_serializing_if = "Since::<5>::omit")]
+    pub tls: Option<BackendTls>,
+}
+
+/// How to verify a backend.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackendTls {
+    /// The server name to send.
+    pub hostname: String,
+    /// Its certificate must have one of these DNS names or URIs. If empty, the host name.
+    pub alternative_names: Vec<String>,
+    /// Who may have issued the certificate.
+    pub authorities: BackendAuthorities,
+    /// The ingress's own chain and key, as PEM.
+    pub client_certificate: Option<Arc<str>>,
+    /// Whether a backend in the mesh is called by its clusterset name.
+    pub is_clusterset: bool,
+}
+
+/// The CAs of a backend.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum BackendAuthorities {
+    /// Those that the operating system trusts.
+    System,
+    /// These certificates.
+    Pem(Arc<str>),
+    /// The settings are invalid for this reason, so every request fails.
+    Invalid(String),
 }
 
 impl BackendEntry {
@@ -210,8 +264,8 @@ mod tests {
     #[test]
     fn backends_are_found_by_their_keys() {
         let service: ServiceName = "web.shop".parse().unwrap();
-        let backend =
-            BackendEntry { service: service.clone(), port: 80, http2: false, addresses: vec![] };
+        let backend: BackendEntry =
+            serde_json::from_str(r#"{ "service": "web.shop", "port": 80 }"#).unwrap();
         let keys = ["HTTPRoute a.b:1", &backend.key(), "listener a.b:1"];
         let entries = keys.map(|key| (key.into(), "".into())).into();
         assert_eq!(Vec::from_iter(backend_services(&entries)), [service]);

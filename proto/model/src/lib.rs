@@ -49,8 +49,8 @@ pub use access::{
     AccessPolicy, AccessPort, AccessRule, AccessTarget, AccountPattern, CallerMatch, ClaimName,
     ClusterSelection, DomainPattern, DryRunRefusal, ExternalCheck, GrpcPattern, IpNetwork,
     IssuerKeys, JwksUri, KeySet, MethodName, NamePattern, NamespaceSelection, OperationMatch,
-    PathPattern, PolicyName, PolicyTier, RequestPath, RequestPathError, SpiffePattern, TokenIssuer,
-    TokenParty, ValuePattern,
+    PathPattern, PathReadings, PolicyName, PolicyTier, RequestPath, RequestPathError,
+    SpiffePattern, TokenIssuer, TokenParty, ValuePattern,
 };
 pub use address::HostPort;
 pub use attestor::{

@@ -34,8 +34,8 @@ pub use pending_headers::PendingHeaders;
 pub use request::{AccessRequest, Operation};
 
 use causeway_model::{
-    AccessAction, AccessMode, AccessPolicy, ClusterName, ClusterSelection, PolicyName, PolicyTier,
-    ServiceName, SpiffeId, SpiffeRole, TrustDomain,
+    AccessAction, AccessMode, AccessPolicy, ClusterName, ClusterSelection, Defaults, IpNetwork,
+    PathReadings, PolicyName, PolicyTier, ServiceName, SpiffeId, SpiffeRole, TrustDomain,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -54,13 +54,44 @@ pub struct Caller {
     pub(crate) is_own_ingress: bool,
     /// Whether `id` stands for an unknown caller in its cluster.
     is_proxied: bool,
+    /// Set if it says that it is an ingress.
+    client: Option<IngressClientAddress>,
+}
+
+/// The client for which an ingress calls. Any workload can claim one, so it only counts in deny
+/// rules, and where a rule names the ingress.
+#[derive(Clone, Copy, Debug)]
+struct IngressClientAddress {
+    ip: IpAddr,
+    defaults: Defaults,
+}
+
+impl IngressClientAddress {
+    /// Whether a deny rule for `network` means it, without naming the ingress. Before 0.3, rules
+    /// for private addresses, or for all, were written to keep out pods without a sidecar.
+    fn is_denied_by(self, network: IpNetwork) -> bool {
+        let is_private = match self.ip {
+            // or shared address space (RFC 6598)
+            IpAddr::V4(ip) => ip.is_private() || ip.to_bits() >> 22 == 0x191,
+            IpAddr::V6(ip) => ip.is_unique_local(),
+        };
+        network.contains(self.ip)
+            && (self.defaults >= Defaults::V0_3 || !is_private && !network.is_everything())
+    }
 }
 
 impl Caller {
     /// Creates a caller from the verified identity `id`.
     pub fn new(id: SpiffeId) -> Self {
         let role = id.role();
-        Self { id, role, address: None, is_own_ingress: false, is_proxied: false }
+        Self { id, role, address: None, is_own_ingress: false, is_proxied: false, client: None }
+    }
+
+    /// This caller as an ingress that serves the client at `ip`.
+    #[must_use]
+    pub fn for_client(&self, ip: IpAddr, defaults: Defaults) -> Self {
+        let client = IngressClientAddress { ip: ip.to_canonical(), defaults };
+        Self { client: Some(client), ..self.clone() }
     }
 
     /// Creates the caller for an ingress in the same process. It may also call services that the
@@ -265,11 +296,32 @@ impl AccessRules {
         Self { selections, domains: self.clusters.keys().cloned().collect(), ..self }
     }
 
-    /// Whether an enforced rule matches on paths. If so, requests must be forwarded with
-    /// [`AccessRequest::path`]. Otherwise the original path is kept, since applications may depend
-    /// on it.
+    /// Whether an enforced rule matches on paths. If not, the original path is always kept, since
+    /// applications may depend on it.
     pub fn reads_paths(&self) -> bool {
         self.reads_paths
+    }
+
+    /// Whether the enforced policies could treat one of `readings` differently from the normal
+    /// form. The request must then be forwarded with [`AccessRequest::path`].
+    pub fn distinguishes(&self, readings: &PathReadings) -> bool {
+        let policies = self.policies.iter().map(|(_, policy)| policy);
+        let enforced = policies.filter(|policy| policy.mode() == AccessMode::Enforce);
+        let mut operations = enforced.flat_map(|policy| {
+            let rules = policy.rules().iter().filter_map(|rule| rule.to.as_deref());
+            let check = policy.external_check().into_iter();
+            let lists = check.flat_map(|check| [check.to.as_deref(), check.except.as_deref()]);
+            rules.chain(lists.flatten()).flatten()
+        });
+        self.has_check && readings.has_traversal()
+            || operations.any(|operation| matching::distinguishes(operation, readings))
+    }
+
+    /// Whether a rule names both an ingress and the addresses of its clients.
+    pub fn reads_client_addresses(&self) -> bool {
+        let rules = self.policies.iter().flat_map(|(_, policy)| policy.rules());
+        let mut callers = rules.filter_map(|rule| rule.from.as_deref()).flatten();
+        callers.any(|caller| caller.cidr().is_some() && caller.has_identity())
     }
 
     /// The policies that have token issuers, including dry-run policies.

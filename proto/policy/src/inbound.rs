@@ -10,8 +10,8 @@ use crate::{
     AccessDecision, AccessOutcome, AccessRules, ApplicableCheck, Caller, ExportSet, Operation,
 };
 use causeway_model::{
-    AccessMode, AccessPolicy, Defaults, PolicyName, PortKey, PortSet, Protocol, ServiceName,
-    SpiffeRole, TokenIssuer, Transport, TrustDomain,
+    AccessMode, AccessPolicy, Defaults, PathReadings, PolicyName, PortKey, PortSet, Protocol,
+    ServiceName, SpiffeRole, TokenIssuer, Transport, TrustDomain,
 };
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -187,10 +187,29 @@ impl InboundPolicy {
         self.served.contains_key(service)
     }
 
-    /// Whether requests for `service` must be forwarded with the [normalized
-    /// path](crate::AccessRequest::path).
+    /// The cluster's choice of default behavior.
+    pub fn defaults(&self) -> Defaults {
+        self.defaults
+    }
+
+    /// Whether the access policies of `service` have a condition on paths.
     pub fn reads_paths(&self, service: &ServiceName) -> bool {
         self.access.get(service).is_some_and(AccessRules::reads_paths)
+    }
+
+    /// Whether a request for `path` of `service` must be forwarded with the [normalized
+    /// path](crate::AccessRequest::path).
+    pub fn needs_normal_form(&self, service: &ServiceName, path: &str) -> bool {
+        let Some(rules) = self.access.get(service).filter(|rules| rules.reads_paths()) else {
+            return false;
+        };
+        self.defaults < Defaults::V0_3
+            || PathReadings::of(path).ok().is_none_or(|readings| rules.distinguishes(&readings))
+    }
+
+    /// Whether the result for an ingress that calls `service` depends on its client's address.
+    pub fn reads_client_addresses(&self, service: &ServiceName) -> bool {
+        self.access.get(service).is_some_and(AccessRules::reads_client_addresses)
     }
 
     /// Whether an access policy of `service` trusts token issuers.

@@ -155,6 +155,9 @@ pub struct StreamHeader {
     /// A service in which the caller claims to have a name. From version [`STREAM_CREDIT`].
     #[serde(with = "Since::<5>")]
     pub member_of: Option<ServiceName>,
+    /// The client for which an ingress calls. From version [`STREAM_CREDIT`].
+    #[serde(with = "Since::<5>")]
+    pub client: Option<std::net::IpAddr>,
 }
 
 /// Follows the header of a UDP flow.

@@ -19,7 +19,9 @@ pub use spills::{LocalityBoundary, Spill, SpillCounts};
 pub use tap::{MAX_TAP_EVENTS, MAX_TAPS, TAP_LEASE, TapEvent, TapFilter, Taps};
 
 use crate::codec::at_most;
-use causeway_model::{ClusterId, MaybeKnown, ReasonCode, ServiceName, Since, SpiffeId, WorkloadId};
+use causeway_model::{
+    BoundedVec, ClusterId, MaybeKnown, ReasonCode, ServiceName, Since, SpiffeId, WorkloadId,
+};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -37,6 +39,8 @@ pub const MAX_FAILURES: usize = 8;
 pub const MAX_PEER_PATHS: usize = 16;
 /// Maximum number of problems in one [`SidecarStatus`].
 pub const MAX_PROBLEMS: usize = 16;
+/// Maximum number of route parents in a status.
+pub const MAX_ROUTE_PARENTS: usize = 64;
 /// Maximum length of any text in these messages, in bytes. Senders and receivers cut longer ones.
 pub const MAX_TEXT: usize = 256;
 
@@ -231,6 +235,9 @@ pub struct SidecarStatus {
     /// Whether it accepts clients outside the mesh.
     #[serde(with = "Since::<5>")]
     pub is_ingress: bool,
+    /// The names in its entries as an ingress that only routes give a meaning to.
+    #[serde(with = "Since::<5>")]
+    pub route_parents: BoundedVec<ServiceName, 0, MAX_ROUTE_PARENTS>,
 }
 
 /// A QUIC connection to another sidecar.

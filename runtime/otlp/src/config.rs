@@ -16,6 +16,12 @@ const MAX_INTERVAL: Duration = Duration::from_secs(3600);
 
 type OtlpHeader = (HeaderName, Secret<HeaderValue>);
 
+const PATH_RULE: &str = "a path that starts with /";
+
+fn is_path(text: &str) -> bool {
+    text.starts_with('/') && text.parse::<http::uri::PathAndQuery>().is_ok()
+}
+
 settings! {
     /// Validated settings. Without an endpoint, nothing is exported.
     pub struct OtlpConfig {
@@ -25,6 +31,14 @@ settings! {
             .key("otlp-endpoint")
             .in_pods(Annotation)
             .read_with(|top, key| Some(endpoint(top, key))),
+        /// What follows the endpoint in the URL for spans over HTTP [default: /v1/traces].
+        pub(crate) traces_path: Option<String> = optional::<String>("PATH")
+            .key("otlp-traces-path")
+            .rule(PATH_RULE, |path| path.as_deref().is_none_or(is_path)),
+        /// The same for metrics [default: /v1/metrics].
+        pub(crate) metrics_path: Option<String> = optional::<String>("PATH")
+            .key("otlp-metrics-path")
+            .rule(PATH_RULE, |path| path.as_deref().is_none_or(is_path)),
         /// grpc or http/protobuf [default: $OTEL_EXPORTER_OTLP_PROTOCOL for port 4317, or
         /// http/protobuf].
         pub(crate) protocol: Option<OtlpProtocol> =

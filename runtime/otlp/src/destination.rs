@@ -14,6 +14,7 @@ pub(crate) struct OtlpSignal {
     /// Its name in environment variables.
     name: &'static str,
     http_path: &'static str,
+    configured_path: fn(&OtlpConfig) -> Option<&str>,
     grpc_path: &'static str,
 }
 
@@ -21,11 +22,13 @@ impl OtlpSignal {
     pub(crate) const TRACES: Self = Self {
         name: "TRACES",
         http_path: "/v1/traces",
+        configured_path: |config| config.traces_path.as_deref(),
         grpc_path: "/opentelemetry.proto.collector.trace.v1.TraceService/Export",
     };
     pub(crate) const METRICS: Self = Self {
         name: "METRICS",
         http_path: "/v1/metrics",
+        configured_path: |config| config.metrics_path.as_deref(),
         grpc_path: "/opentelemetry.proto.collector.metrics.v1.MetricsService/Export",
     };
 }
@@ -58,8 +61,9 @@ impl ExportDestination {
             if endpoint.ends_with(":4317") { inherited } else { None }
         };
         let protocol = config.protocol.or_else(inherited).unwrap_or(OtlpProtocol::Http);
+        let http_path = (signal.configured_path)(config).unwrap_or(signal.http_path);
         let (path, content_type) = match protocol {
-            OtlpProtocol::Http => (signal.http_path, "application/x-protobuf"),
+            OtlpProtocol::Http => (http_path, "application/x-protobuf"),
             OtlpProtocol::Grpc => (signal.grpc_path, "application/grpc"),
         };
         let mut headers = HeaderMap::new();
@@ -123,6 +127,14 @@ mod tests {
         };
         [OtlpSignal::TRACES, OtlpSignal::METRICS]
             .map(|signal| ExportDestination::new(config, "http://a:4317", signal, environment))
+    }
+
+    #[test]
+    fn each_signal_can_have_its_own_path() {
+        let traces_path = Some("/20200101/opentelemetry/private/v1/traces".to_owned());
+        let urls = both(&OtlpConfig { traces_path, ..Default::default() }, &[]).map(|one| one.url);
+        let traces = "http://a:4317/20200101/opentelemetry/private/v1/traces";
+        assert_eq!(urls, [traces, "http://a:4317/v1/metrics"]);
     }
 
     #[test]

@@ -4,9 +4,10 @@
 //! probes or operators.
 
 use axum_server::accept::Accept;
+use futures_util::future::BoxFuture;
 use futures_util::task::AtomicWaker;
 use std::collections::BTreeMap;
-use std::future::{Ready, ready};
+use std::future::{Ready, poll_fn, ready};
 use std::io;
 use std::net::IpAddr;
 use std::pin::Pin;
@@ -145,6 +146,24 @@ struct LimiterSlot {
 impl Drop for LimiterSlot {
     fn drop(&mut self) {
         self.limit.table().open.remove(&self.id);
+    }
+}
+
+impl LimitedStream {
+    /// Lets `read` use the socket, until the connection is evicted.
+    pub(super) async fn unless_evicted(
+        &mut self,
+        read: impl FnOnce(&mut TcpStream) -> BoxFuture<'_, io::Result<()>>,
+    ) -> io::Result<()> {
+        let activity = &self.slot.activity;
+        let evicted = poll_fn(|cx| {
+            activity.reader.register(cx.waker());
+            if activity.closed.load(Relaxed) { Poll::Ready(()) } else { Poll::Pending }
+        });
+        tokio::select! {
+            read = read(&mut self.stream) => read,
+            () = evicted => Err(io::ErrorKind::ConnectionAborted.into()),
+        }
     }
 }
 

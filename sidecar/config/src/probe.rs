@@ -1,5 +1,6 @@
 //! The probes that the sidecar performs for the platform, and who may request them.
 
+use causeway_model::IpNetwork;
 use causeway_runtime::serialize_as_text;
 use http::uri::PathAndQuery;
 use std::fmt;
@@ -34,8 +35,13 @@ pub enum ProbeSource {
     /// The default gateways. In a pod, these usually belong to the node.
     #[display("gateway")]
     Gateway,
+    /// The addresses after those, from which OVN-Kubernetes sends what the node sends.
+    #[display("gateway+1")]
+    AfterGateway,
     /// One address.
     Address(IpAddr),
+    /// All addresses of a network.
+    Network(IpNetwork),
 }
 
 /// Why a probe setting is invalid.
@@ -45,7 +51,7 @@ pub enum ProbeSyntaxError {
     #[error("expected http:PORT/PATH, https:PORT/PATH, tcp:PORT or grpc:PORT[/SERVICE]")]
     Probe,
     /// Not a [`ProbeSource`].
-    #[error("expected an IP address, or gateway for the default gateways")]
+    #[error("expected an IP address, a network, gateway for the default gateways, or gateway+1")]
     Source,
 }
 
@@ -87,7 +93,26 @@ impl FromStr for ProbeSource {
     fn from_str(text: &str) -> Result<Self, ProbeSyntaxError> {
         match text {
             "gateway" => Ok(Self::Gateway),
+            "gateway+1" => Ok(Self::AfterGateway),
+            _ if text.contains('/') => {
+                text.parse().map(Self::Network).map_err(|_| ProbeSyntaxError::Source)
+            }
             _ => text.parse().map(Self::Address).map_err(|_| ProbeSyntaxError::Source),
+        }
+    }
+}
+
+impl ProbeSource {
+    /// Whether it includes `ip`, on a host with these default `gateways`.
+    pub fn includes(self, ip: IpAddr, gateways: &[IpAddr]) -> bool {
+        match self {
+            Self::Gateway => gateways.contains(&ip),
+            Self::AfterGateway => gateways.contains(&match ip {
+                IpAddr::V4(ip) => IpAddr::V4(ip.to_bits().wrapping_sub(1).into()),
+                IpAddr::V6(ip) => IpAddr::V6(ip.to_bits().wrapping_sub(1).into()),
+            }),
+            Self::Address(own) => own.to_canonical() == ip,
+            Self::Network(network) => network.contains(ip),
         }
     }
 }
@@ -97,6 +122,24 @@ serialize_as_text!(ProbeSpec, ProbeSource);
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_source_includes_only_its_addresses() {
+        let gateways = ["10.128.2.1", "fd01::1"].map(|ip| ip.parse().unwrap());
+        let all = ["10.128.2.1", "10.128.2.2", "10.128.2.3", "fd01::2", "169.254.4.6"];
+        for (text, expected) in [
+            ("gateway", &["10.128.2.1"][..]),
+            ("gateway+1", &["10.128.2.2", "fd01::2"]),
+            ("10.128.2.3", &["10.128.2.3"]),
+            ("169.254.0.0/16", &["169.254.4.6"]),
+        ] {
+            let source: ProbeSource = text.parse().unwrap();
+            let included =
+                all.into_iter().filter(|ip| source.includes(ip.parse().unwrap(), &gateways));
+            assert_eq!(Vec::from_iter(included), expected);
+            assert_eq!(source.to_string(), text);
+        }
+    }
 
     #[test]
     fn probes_round_trip_through_text() {

@@ -157,8 +157,9 @@ settings! {
         pub inbound: InboundConfig = table().heading("Inbound"),
         /// Who may request probes with --inbound.plaintext enforce or refuse; repeatable.
         ///
+        /// gateway stands for the default gateways, and gateway+1 for the addresses after them.
         /// Flags and file both count, so that a file can add to the addresses that injection sets.
-        pub probe_from: Vec<ProbeSource> = list::<ProbeSource>("IP|gateway")
+        pub probe_from: Vec<ProbeSource> = list::<ProbeSource>("IP|CIDR|gateway")
             .read_with(|file, key| Some([file.flags(key), file.list(key)].concat())),
         /// Load balancing settings.
         pub balance: BalanceConfig = table().heading("Load balancing"),

@@ -139,7 +139,7 @@ fn every_invalid_setting_is_reported() {
         ("compression = [\"a.b\"]", "this sidecar does not serve a.b"),
         ("[workers]\nmin = 3\nmax = 2", "expected an integer from workers.min (3) to 16"),
         ("[workers]\nmax = 17", "expected an integer from workers.min (1) to 16"),
-        ("probe-from = \"node\"", "expected an IP address, or gateway"),
+        ("probe-from = \"node\"", "expected an IP address, a network, gateway"),
         ("[limits]\nmax-flows = 0", "limits.max-flows = 0: expected an integer from 1 to 1000000"),
         ("[limits]\nudp-idle-timeout = \"2h\"", "expected a duration from 1s to 1h"),
         ("listen = [\"8080=pay.shop:80\"]", "expected IP:PORT=SERVICE.NAMESPACE:PORT"),

@@ -121,6 +121,11 @@ impl RequestHead {
         .validated()
     }
 
+    /// Like [`crate::encode_fragment`].
+    pub fn encode_fragment(&mut self) {
+        self.raw_target.take_if(|raw| raw.contains(&b'#'));
+    }
+
     /// Checks that Content-Length is consistent with the body.
     pub(crate) fn validated(self) -> Result<Self, HeadError> {
         let empty = self.empty || (self.may_tunnel() && !self.body_first);
@@ -205,6 +210,12 @@ impl RequestHead {
         self.raw_target =
             self.raw_target.take().and_then(|raw_target| with_path(&raw_target, current));
         Ok(())
+    }
+
+    /// Replaces the path and the query.
+    pub fn set_target(&mut self, target: PathAndQuery) {
+        self.path = Some(target);
+        self.raw_target = None;
     }
 
     /// Adds a header for the server's sidecar, unless the head has as many as it may.

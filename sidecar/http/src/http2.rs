@@ -4,6 +4,7 @@
 //! sends all requests on one connection regardless of its stream limit.
 
 mod body;
+mod cancellations;
 mod client;
 mod connection;
 mod limits;

@@ -48,6 +48,7 @@ pub use refusal::{
     HttpRefusal, RefusingHop, WithholdResponse, is_denied, is_rate_limited, refusal_reason,
 };
 pub use replay::ReplayBody;
+pub use request_target::encode_fragment;
 pub use stream::{
     ChunkSource, MeshBody, MessageReader, MessageWriter, PeerBody, StallTracker, TunnelSource,
 };

@@ -1,7 +1,7 @@
-//! Pools plain connections to applications. HTTP/1.1 connections serve one request at a time;
+//! Pools connections to applications. HTTP/1.1 connections serve one request at a time;
 //! HTTP/2 connections are shared up to their stream limit.
 
-use crate::http1::{HalfCloseHandle, Http1Connection, Http1Tunnel};
+use crate::http1::{HalfCloseHandle, Http1Connection, Http1Socket, Http1Tunnel};
 use crate::http2::{Http2ConnectError, Http2Connection, Http2StreamPermit};
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -9,7 +9,7 @@ use std::error::Error;
 use std::hash::Hash;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
-use tokio::net::TcpStream;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::sleep;
 
 /// Maximum number of idle HTTP/1.1 connections per application.
@@ -198,23 +198,24 @@ impl<K: Clone + Eq + Hash + Send + 'static> AppConnectionPool<K> {
         lock.lock_owned().await
     }
 
-    /// Uses `tcp` for HTTP/1.1. `guard` is dropped when the connection closes.
-    pub fn add_http1(&self, tcp: TcpStream, guard: impl Send + Sync + 'static) -> AppSender {
-        AppSender::Http1(Box::new(Http1Connection::new(tcp, guard)))
+    /// Uses `socket` for HTTP/1.1. `guard` is dropped when the connection closes.
+    pub fn add_http1(&self, socket: Http1Socket, guard: impl Send + Sync + 'static) -> AppSender {
+        AppSender::Http1(Box::new(Http1Connection::new(socket, guard)))
     }
 
-    /// Starts HTTP/2 on `tcp` and shares it under `key`. `guard` is dropped when the connection
-    /// closes.
+    /// Starts HTTP/2 on `io` and shares it under `key`. `unread_bytes` tells how much waits in the
+    /// kernel. `guard` is dropped when the connection closes.
     ///
     /// # Errors
     /// The application closed the connection or does not support HTTP/2.
-    pub async fn add_http2(
+    pub async fn add_http2<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
         &self,
         key: &K,
-        tcp: TcpStream,
+        io: S,
+        unread_bytes: fn(&S) -> usize,
         guard: impl Send + 'static,
     ) -> Result<AppSender, AppPoolError> {
-        let connection = Http2Connection::new(tcp, guard).await;
+        let connection = Http2Connection::new(io, unread_bytes, guard).await;
         let mut entries = self.0.lock();
         let entry = self.entry(&mut entries, key);
         let connection = match connection {
@@ -288,6 +289,7 @@ impl<K: Clone + Eq + Hash + Send + 'static> AppConnectionPool<K> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use tokio::net::TcpStream;
 
     #[tokio::test(start_paused = true)]
     async fn a_late_close_after_the_first_response_is_awaited() {

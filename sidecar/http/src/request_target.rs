@@ -2,12 +2,20 @@
 //! a target is forwarded unchanged, while rules see it percent-encoded.
 
 use bytes::Bytes;
+use http::request;
 use http::uri::PathAndQuery;
 use std::fmt::Write;
 
 /// Request extension: the raw path and query, if the URI cannot represent them.
 #[derive(Clone, Debug)]
 pub(crate) struct RawTarget(pub(crate) Bytes);
+
+/// Makes the application get a `#` as rules see it, as `%23`. Many would ignore what follows it.
+pub fn encode_fragment(request: &mut request::Parts) {
+    if request.extensions.get().is_some_and(|RawTarget(raw)| raw.contains(&b'#')) {
+        request.extensions.remove::<RawTarget>();
+    }
+}
 
 /// Percent-encodes the path and query `raw` for rule matching; `None` if it is invalid.
 pub(crate) fn normalize_target(raw: &[u8]) -> Option<PathAndQuery> {

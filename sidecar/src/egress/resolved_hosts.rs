@@ -1,5 +1,7 @@
 //! The names that DNS has resolved to each address.
 
+mod saved;
+
 use super::LOOKUP_TIMEOUT;
 use causeway_dns::ClusterIpLookup;
 use causeway_policy::SearchList;
@@ -8,7 +10,9 @@ use causeway_runtime::logs::current_span;
 use futures_util::future::{BoxFuture, FutureExt, Shared};
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
+use saved::HostsFile;
 use std::net::IpAddr;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -34,27 +38,44 @@ struct HostIndex {
 pub(crate) struct ResolvedHosts {
     index: Arc<Mutex<HostIndex>>,
     pub(crate) search: SearchList,
+    /// Where they are kept for the next process, if anywhere.
+    file: Option<Arc<HostsFile>>,
 }
 
 impl ResolvedHosts {
-    pub(crate) fn with_system_search_list() -> Self {
+    /// Continues with the answers that were saved in `state_dir`.
+    pub(crate) fn with_system_search_list(state_dir: Option<&Path>) -> Self {
         let text = std::fs::read_to_string("/etc/resolv.conf")
             .inspect_err(|error| {
                 tracing::debug!(%error, "no search domains from /etc/resolv.conf");
             })
             .unwrap_or_default();
-        Self { index: Arc::default(), search: SearchList::from_resolv_conf(&text) }
+        let hosts = Self {
+            index: Arc::default(),
+            search: SearchList::from_resolv_conf(&text),
+            file: state_dir.map(|dir| Arc::new(HostsFile::new(dir))),
+        };
+        hosts.load();
+        hosts
     }
 
     /// Records an answer. Drops the older half of the addresses if there are too many.
     pub(crate) fn insert(&self, host: &str, ips: impl Iterator<Item = IpAddr>) {
+        self.insert_at(host, ips, Instant::now());
+    }
+
+    fn insert_at(&self, host: &str, ips: impl Iterator<Item = IpAddr>, at: Instant) {
         let all = &mut self.index.lock().names;
         let host = Arc::<str>::from(host);
         for ip in ips {
             let names = all.entry(ip.to_canonical()).or_default();
-            names.retain(|(name, _)| *name != host);
-            names.truncate(MAX_NAMES_PER_ADDRESS - 1);
-            names.insert(0, (host.clone(), Instant::now()));
+            let known = names.extract_if(.., |(name, _)| *name == host).next();
+            if let Some(file) = &self.file {
+                file.record_answer(known.is_none());
+            }
+            let at = known.map_or(at, |(_, before)| before.max(at));
+            names.insert(names.partition_point(|(_, other)| *other > at), (host.clone(), at));
+            names.truncate(MAX_NAMES_PER_ADDRESS);
         }
         if all.len() > MAX_ADDRESSES {
             let latest = |names: &Vec<(_, Instant)>| names.first().map(|(_, at)| *at);

@@ -1,14 +1,26 @@
 //! The part of `envoy.service.auth.v3.Authorization` that the mesh uses.
 
-use super::{AuthHeaderEdits, AuthSubject, denied, is_listed, unavailable};
+mod messages;
+
+use super::client_headers::{ClientHeaderEdits, HeaderAction};
+use super::query_edits::QueryEdits;
+use super::{AuthEdits, AuthSubject, denied, is_editable, is_listed, unavailable};
 use crate::access_log::grpc_status;
 use crate::local_response::LocalResponse;
 use bytes::Bytes;
+use causeway_http::content_length;
+use causeway_model::SpiffeId;
 use causeway_model::route::ExternalAuth;
+use causeway_runtime::clock::since_epoch;
 use http::header::{CONTENT_TYPE, COOKIE, TE};
-use http::{HeaderMap, Request, StatusCode, Version};
+use http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode, Version};
+use messages::{
+    AttributeContext, AuthCheckRequest, AuthCheckResponse, CheckedAddress, CheckedHttp,
+    CheckedPeer, CheckedRequest, CheckedSocket, CheckedTime, DeniedHttpResponse, HeaderValueOption,
+};
 use prost::Message;
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 
 /// Maximum number of headers that a server may set.
 const MAX_HEADERS: usize = 256;
@@ -16,17 +28,23 @@ const MAX_HEADERS: usize = 256;
 pub(super) fn request(
     spec: &ExternalAuth,
     subject: &AuthSubject<'_>,
+    target: String,
+    own: &SpiffeId,
 ) -> http::Result<Request<Bytes>> {
-    let source = match subject.caller.unauthenticated_ip() {
-        Some(ip) => {
-            let socket_address = CheckedSocket { address: ip.to_string() };
-            CheckedPeer { address: Some(CheckedAddress { socket_address }), ..Default::default() }
-        }
-        None => CheckedPeer { address: None, principal: subject.caller.to_string() },
+    let mut source = peer(subject.source);
+    if subject.caller.unauthenticated_ip().is_none() {
+        source.principal = subject.caller.to_string();
+    }
+    let destination = CheckedPeer {
+        service: subject.service.map(ToString::to_string).unwrap_or_default(),
+        principal: own.to_string(),
+        ..peer(subject.destination)
     };
-    let request = CheckedRequest { http: describe(spec, subject) };
-    let message =
-        AuthCheckRequest { attributes: AttributeContext { source, request } }.encode_to_vec();
+    let now = since_epoch();
+    let time = CheckedTime { seconds: now.as_secs(), nanos: now.subsec_nanos() };
+    let request = CheckedRequest { time, http: describe(spec, subject, target) };
+    let attributes = AttributeContext { source, destination, request };
+    let message = AuthCheckRequest { attributes }.encode_to_vec();
     let length = u32::try_from(message.len()).unwrap_or(u32::MAX).to_be_bytes();
     let server = &spec.backend_ref.name;
     Request::post(format!("http://{server}/envoy.service.auth.v3.Authorization/Check"))
@@ -36,13 +54,23 @@ pub(super) fn request(
         .body([&[0][..], &length, &message].concat().into())
 }
 
-fn describe(spec: &ExternalAuth, subject: &AuthSubject<'_>) -> CheckedHttp {
+fn peer(addr: Option<SocketAddr>) -> CheckedPeer {
+    let address = addr.map(|addr| {
+        let address = addr.ip().to_canonical().to_string();
+        CheckedAddress { socket_address: CheckedSocket { address, port_value: addr.port().into() } }
+    });
+    CheckedPeer { address, ..Default::default() }
+}
+
+fn describe(spec: &ExternalAuth, subject: &AuthSubject<'_>, target: String) -> CheckedHttp {
     let parts = subject.parts;
+    let scheme = parts.uri.scheme_str().unwrap_or("http");
     let allowed = spec.grpc.as_ref().map_or(&[][..], |grpc| &grpc.allowed_headers);
     let pseudo = [
         (":method", parts.method.as_str()),
         (":authority", subject.host()),
-        (":path", subject.target()),
+        (":path", &target),
+        (":scheme", scheme),
     ];
     let mut headers = BTreeMap::from(pseudo.map(|(name, value)| (name.into(), value.into())));
     for name in parts.headers.keys().filter(|name| allowed.is_empty() || is_listed(allowed, name)) {
@@ -54,12 +82,15 @@ fn describe(spec: &ExternalAuth, subject: &AuthSubject<'_>) -> CheckedHttp {
         let separator = if name == COOKIE { "; " } else { "," };
         headers.insert(name.to_string(), values.collect::<Vec<_>>().join(separator));
     }
+    let length = content_length(&parts.headers).and_then(|length| length.try_into().ok());
     CheckedHttp {
+        id: rand::random::<u64>().to_string(),
+        size: length.unwrap_or(-1),
         method: parts.method.to_string(),
         headers,
-        path: subject.target().to_owned(),
+        path: target,
         host: subject.host().to_owned(),
-        scheme: parts.uri.scheme_str().unwrap_or("http").to_owned(),
+        scheme: scheme.to_owned(),
         protocol: format!("{:?}", parts.version).replace("2.0", "2"),
         body: String::from_utf8_lossy(&subject.body).into_owned(),
         raw_body: subject.body.to_vec(),
@@ -70,7 +101,7 @@ pub(super) fn read(
     spec: &ExternalAuth,
     headers: &HeaderMap,
     body: &[u8],
-) -> Result<AuthHeaderEdits, LocalResponse> {
+) -> Result<AuthEdits, LocalResponse> {
     let message = match (grpc_status(headers), body) {
         (Some(0), &[0, a, b, c, d, ref rest @ ..])
             if u32::from_be_bytes([a, b, c, d]) as usize == rest.len() =>
@@ -91,139 +122,49 @@ pub(super) fn read(
         let status = status.unwrap_or(StatusCode::FORBIDDEN);
         return Err(denied(spec, status, &parse(headers)?, body.clone().into()));
     }
-    let OkHttpResponse { headers, headers_to_remove } = &response.ok_response;
-    let replaced =
-        headers.iter().filter(|option| !option.append.value).map(|option| &option.header.key);
-    Ok(AuthHeaderEdits {
-        remove: replaced.chain(headers_to_remove).cloned().collect(),
-        add: parse(headers)?,
+    let allowed = &response.ok_response;
+    let is_appended = |option: &&HeaderValueOption| option.append.iter().any(|append| append.value);
+    let replaced = allowed.headers.iter().filter(|option| !is_appended(option));
+    let replaced = replaced.map(|option| &option.header.key);
+    let mut for_client = ClientHeaderEdits::default();
+    parse(&allowed.response_headers_to_add)?;
+    for option in &allowed.response_headers_to_add {
+        if let Some((name, value)) = header(option).filter(|(name, _)| is_editable(name)) {
+            for_client.push(name, value, response_action(option));
+        }
+    }
+    let set = allowed.query_parameters_to_set.iter();
+    let query = QueryEdits {
+        set: set.map(|one| (one.key.clone(), one.value.clone())).collect(),
+        remove: allowed.query_parameters_to_remove.clone(),
+    };
+    Ok(AuthEdits {
+        remove: replaced.chain(&allowed.headers_to_remove).cloned().collect(),
+        add: parse(&allowed.headers)?,
+        query,
+        for_client,
     })
 }
 
+/// The older field `append` takes precedence.
+fn response_action(option: &HeaderValueOption) -> HeaderAction {
+    match (option.append.as_ref().map(|append| append.value), option.append_action) {
+        (Some(false), _) | (None, 2) => HeaderAction::Replace,
+        (None, 1) => HeaderAction::AddIfAbsent,
+        (None, 3) => HeaderAction::ReplaceIfPresent,
+        _ => HeaderAction::Append,
+    }
+}
+
+fn header(
+    HeaderValueOption { header, .. }: &HeaderValueOption,
+) -> Option<(HeaderName, HeaderValue)> {
+    let value = if header.value.is_empty() { &header.raw_value } else { &header.value };
+    header.key.parse().ok().zip(value.as_slice().try_into().ok())
+}
+
 fn header_map(all: &[HeaderValueOption]) -> Option<HeaderMap> {
-    let parse = |HeaderValueOption { header, .. }: &HeaderValueOption| {
-        let value = if header.value.is_empty() { &header.raw_value } else { &header.value };
-        header.key.parse().ok().zip(value.as_slice().try_into().ok())
-    };
-    (all.len() <= MAX_HEADERS).then(|| all.iter().map(parse).collect())?
-}
-
-#[derive(Message)]
-struct AuthCheckRequest {
-    #[prost(message, required, tag = 1)]
-    attributes: AttributeContext,
-}
-
-#[derive(Message)]
-struct AttributeContext {
-    #[prost(message, required, tag = 1)]
-    source: CheckedPeer,
-    #[prost(message, required, tag = 4)]
-    request: CheckedRequest,
-}
-
-#[derive(Message)]
-struct CheckedPeer {
-    #[prost(message, optional, tag = 1)]
-    address: Option<CheckedAddress>,
-    #[prost(string, tag = 4)]
-    principal: String,
-}
-
-#[derive(Message)]
-struct CheckedAddress {
-    #[prost(message, required, tag = 1)]
-    socket_address: CheckedSocket,
-}
-
-#[derive(Message)]
-struct CheckedSocket {
-    #[prost(string, tag = 2)]
-    address: String,
-}
-
-#[derive(Message)]
-struct CheckedRequest {
-    #[prost(message, required, tag = 2)]
-    http: CheckedHttp,
-}
-
-#[derive(Message)]
-struct CheckedHttp {
-    #[prost(string, tag = 2)]
-    method: String,
-    #[prost(btree_map = "string, string", tag = 3)]
-    headers: BTreeMap<String, String>,
-    #[prost(string, tag = 4)]
-    path: String,
-    #[prost(string, tag = 5)]
-    host: String,
-    #[prost(string, tag = 6)]
-    scheme: String,
-    #[prost(string, tag = 10)]
-    protocol: String,
-    #[prost(string, tag = 11)]
-    body: String,
-    #[prost(bytes, tag = 12)]
-    raw_body: Vec<u8>,
-}
-
-#[derive(Message)]
-struct AuthCheckResponse {
-    #[prost(message, required, tag = 1)]
-    status: AuthStatus,
-    #[prost(message, required, tag = 2)]
-    denied_response: DeniedHttpResponse,
-    #[prost(message, required, tag = 3)]
-    ok_response: OkHttpResponse,
-}
-
-#[derive(Message)]
-struct AuthStatus {
-    #[prost(int32, tag = 1)]
-    code: i32,
-}
-
-#[derive(Message)]
-struct DeniedHttpResponse {
-    #[prost(message, required, tag = 1)]
-    status: AuthStatus,
-    #[prost(message, repeated, tag = 2)]
-    headers: Vec<HeaderValueOption>,
-    #[prost(bytes, tag = 3)]
-    body: Vec<u8>,
-}
-
-#[derive(Message)]
-struct OkHttpResponse {
-    #[prost(message, repeated, tag = 2)]
-    headers: Vec<HeaderValueOption>,
-    #[prost(string, repeated, tag = 5)]
-    headers_to_remove: Vec<String>,
-}
-
-#[derive(Message)]
-struct HeaderValueOption {
-    #[prost(message, required, tag = 1)]
-    header: AuthHeader,
-    #[prost(message, required, tag = 2)]
-    append: BoolValue,
-}
-
-#[derive(Message)]
-struct AuthHeader {
-    #[prost(string, tag = 1)]
-    key: String,
-    #[prost(bytes, tag = 2)]
-    value: Vec<u8>,
-    #[prost(bytes, tag = 3)]
-    raw_value: Vec<u8>,
-}
-
-#[derive(Message)]
-struct BoolValue {
-    #[prost(bool, tag = 1)]
-    value: bool,
+    (all.len() <= MAX_HEADERS).then(|| all.iter().map(header).collect())?
 }
 
 #[cfg(test)]

@@ -32,7 +32,8 @@ const MAX_BODY: usize = 10 << 10;
 struct PlatformProbes {
     probes: Vec<ProbeSpec>,
     /// Who may request them; `None` if everyone can reach the application anyway.
-    sources: Option<Vec<IpAddr>>,
+    sources: Option<Vec<ProbeSource>>,
+    gateways: Vec<IpAddr>,
     telemetry_port: Option<u16>,
     app: AppConnector,
     connect_timeout: Duration,
@@ -41,15 +42,12 @@ struct PlatformProbes {
 
 /// The route for the probes in `config`. A probe ends when its requester disconnects.
 pub(crate) fn probe_routes(config: &SidecarConfig) -> Router {
-    let sources = config.probe_from.iter().flat_map(|source| match source {
-        ProbeSource::Gateway => LocalHost.gateways(),
-        ProbeSource::Address(ip) => vec![ip.to_canonical()],
-    });
     let is_restricted =
         matches!(config.inbound.plaintext, PlaintextMode::Enforce | PlaintextMode::Refuse);
     let probes = PlatformProbes {
         probes: config.inbound.probes.clone(),
-        sources: is_restricted.then(|| sources.collect()),
+        sources: is_restricted.then(|| config.probe_from.clone()),
+        gateways: if is_restricted { LocalHost.gateways() } else { Vec::new() },
         telemetry_port: config.telemetry.map(|addr| addr.port()),
         app: AppConnector::new(config),
         connect_timeout: config.limits.upstream_connect_timeout.get(),
@@ -65,7 +63,8 @@ async fn respond(
     headers: HeaderMap,
 ) -> (StatusCode, String) {
     let from = from.ip().to_canonical();
-    if all.sources.as_ref().is_some_and(|sources| !sources.contains(&from)) {
+    let includes = |source: &ProbeSource| source.includes(from, &all.gateways);
+    if all.sources.as_ref().is_some_and(|sources| !sources.iter().any(includes)) {
         let text =
             format!("refused a probe from {from}: if that is the node, add it to probe-from");
         all.warned.call_once(|| tracing::warn!("{text}"));

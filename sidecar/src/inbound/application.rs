@@ -1,22 +1,30 @@
 //! Connections to the local application: its addresses and the source address to use.
 
+mod backend_tls;
 mod client_source;
 mod closed_ports;
+mod ingress_backend;
+mod named_host;
 mod outside_servers;
 mod socket;
 mod source_port;
 mod upstream;
 
+use crate::backend_dialer::MeshDialer;
 use crate::config::{ServeSpec, SidecarConfig};
 use arc_swap::ArcSwap;
+pub(crate) use backend_tls::BackendTlsClient;
 use causeway_capture::INBOUND_PORT;
 use causeway_http::AppConnectionPool;
+use causeway_model::ingress::BackendEntry;
 use causeway_model::{PortKey, ServiceName, Transport};
 use causeway_wire::CloseCode;
+use causeway_wire::data::StreamHeader;
 use client_source::ClientSourceDialer;
 use closed_ports::ClosedApplicationPorts;
 pub(crate) use closed_ports::ClosedPortGuard;
-use outside_servers::OutsideServers;
+use ingress_backend::IngressBackend;
+use outside_servers::connect_any;
 use rustc_hash::FxHashMap;
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -31,16 +39,40 @@ use upstream::{AppUpstream, OwnAddresses, is_localhost};
 /// The upstream of each served port.
 type AppUpstreams = FxHashMap<(ServiceName, PortKey), Arc<AppUpstream>>;
 
-/// The servers of each port that an ingress calls outside the mesh.
-type OutsideBackends = FxHashMap<(ServiceName, u16), Arc<OutsideServers>>;
+/// The ports to which an ingress connects itself.
+type IngressBackends = FxHashMap<(ServiceName, u16), Arc<IngressBackend>>;
 
 /// What requests must have in common to share a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum AppPoolKey {
-    /// The application's address, the client's if the application sees it, and the worker.
-    Shared(SocketAddr, Option<IpAddr>, usize),
-    /// The application's address, and the connection on which a client has logged in.
-    Pinned(SocketAddr, u64),
+pub(crate) struct AppPoolKey {
+    pub(crate) addr: SocketAddr,
+    /// Changes with the TLS settings, or the addresses behind a name.
+    generation: u64,
+    pub(crate) users: ConnectionUsers,
+}
+
+/// Whose requests a connection carries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum ConnectionUsers {
+    /// Those on one worker, from the client at this address if the application's side sees it.
+    Shared(Option<IpAddr>, usize),
+    /// Those of the connection on which a client has logged in.
+    Pinned(u64),
+}
+
+impl AppPoolKey {
+    /// For the connections of one caller without a sidecar.
+    pub(crate) fn unshared(addr: SocketAddr) -> Self {
+        Self { addr, generation: 0, users: ConnectionUsers::Pinned(0) }
+    }
+}
+
+/// Where a request goes.
+pub(crate) struct RequestTarget {
+    pub(crate) key: AppPoolKey,
+    /// Whether it is a backend of an ingress, instead of the application.
+    pub(crate) is_backend: bool,
+    pub(crate) tls: Option<Arc<BackendTlsClient>>,
 }
 
 /// Connects to the application. Clones share state.
@@ -49,7 +81,7 @@ pub(crate) struct AppConnector {
     own: Arc<OwnAddresses>,
     client_source: Arc<ClientSourceDialer>,
     upstreams: Arc<ArcSwap<AppUpstreams>>,
-    backends: Arc<ArcSwap<OutsideBackends>>,
+    backends: Arc<ArcSwap<IngressBackends>>,
     /// Pooled HTTP connections.
     pool: AppConnectionPool<AppPoolKey>,
     pub(crate) closed_ports: ClosedApplicationPorts,
@@ -111,41 +143,80 @@ impl AppConnector {
         self.upstreams.store(Arc::new(specs.iter().map(upstream).collect()));
     }
 
-    /// Replaces the backends outside the mesh.
-    pub(crate) fn set_backends(&self, all: &BTreeMap<(ServiceName, u16), Vec<SocketAddr>>) {
+    /// Replaces the backends to which an ingress connects itself.
+    pub(crate) fn set_backends(
+        &self,
+        all: &BTreeMap<(ServiceName, u16), BackendEntry>,
+        through_mesh: &dyn Fn(&BackendEntry) -> MeshDialer,
+    ) {
         let before = self.backends.load();
-        let backends = all.iter().map(|(key, addrs)| {
-            let known = before.get(key).filter(|known| known.addrs == *addrs).cloned();
-            (key.clone(), known.unwrap_or_else(|| OutsideServers::new(addrs.clone()).into()))
+        let backends = all.iter().map(|(key, entry)| {
+            let backend = match before.get(key) {
+                Some(known) if known.entry == *entry => Arc::clone(known),
+                known => {
+                    IngressBackend::new(entry.clone(), known.map(|it| &**it), through_mesh).into()
+                }
+            };
+            (key.clone(), backend)
         });
         self.backends.store(Arc::new(backends.collect()));
     }
 
-    fn backend(&self, service: &ServiceName, port: u16) -> Option<Arc<OutsideServers>> {
+    fn backend(&self, service: &ServiceName, port: u16) -> Option<Arc<IngressBackend>> {
         self.backends.load().get(&(service.clone(), port)).cloned()
     }
 
-    /// Chooses a server for `session`, if the port is a backend outside the mesh.
-    pub(crate) fn pick_server(
-        &self,
-        service: &ServiceName,
-        port: u16,
-        session: Option<u64>,
-    ) -> Option<SocketAddr> {
-        self.backend(service, port)?.pick(session)
+    /// Chooses a server for a connection, if the port is a backend of an ingress.
+    pub(crate) fn pick_server(&self, service: &ServiceName, port: u16) -> Option<SocketAddr> {
+        self.backend(service, port)?.pick(None)
     }
 
-    /// Connects to that `server`, or else to another one, within `limit`.
+    /// Chooses where a request of `users` to `port` of `service` goes. A `session` keeps its
+    /// server, and `client` is the one for which an ingress calls.
+    pub(crate) fn request_target(
+        &self,
+        (service, port): (&ServiceName, u16),
+        mut users: ConnectionUsers,
+        session: Option<u64>,
+        client: Option<IpAddr>,
+    ) -> Option<RequestTarget> {
+        if let Some(own) = self.find(service, PortKey::tcp(port)) {
+            // a login lasts as long as its connection
+            let is_shared = matches!(users, ConnectionUsers::Shared(..));
+            let generation = match &own.host {
+                Some(host) if is_shared => host.generation(),
+                _ => 0,
+            };
+            let key = AppPoolKey { addr: own.addr, generation, users };
+            return Some(RequestTarget { key, is_backend: false, tls: None });
+        }
+        let backend = self.backend(service, port)?;
+        if let ConnectionUsers::Shared(address, _) = &mut users
+            && backend.is_meshed()
+        {
+            // the server's sidecar judges a connection by its client
+            *address = client;
+        }
+        let generation = backend.tls.as_ref().map_or(0, |tls| tls.id);
+        let key = AppPoolKey { addr: backend.pick(session)?, generation, users };
+        Some(RequestTarget { key, is_backend: true, tls: backend.tls.clone() })
+    }
+
+    /// Connects to that `server` of the backend in `header`, or else to another, within `limit`.
     pub(crate) async fn dial_server(
         &self,
-        service: &ServiceName,
-        port: u16,
+        header: &StreamHeader,
         server: SocketAddr,
         limit: Duration,
     ) -> Result<TcpStream, AppConnectError> {
-        let servers = self.backend(service, port);
-        let servers = servers.unwrap_or_else(|| OutsideServers::new(vec![server]).into());
-        Self::dial(&AppUpstream::at_own(server), servers.connect(server), limit).await
+        let connect = async {
+            match self.backend(&header.service, header.port) {
+                Some(backend) => backend.connect(server, header.client).await,
+                None if server.ip().is_unspecified() => Err(ErrorKind::NotFound.into()),
+                None => connect_any(vec![server]).await,
+            }
+        };
+        Self::dial(&AppUpstream::at_own(server), connect, limit).await
     }
 
     /// Makes the health checks watch the listeners closely for a while.

@@ -166,7 +166,7 @@ impl<'a> CallPolicies<'a> {
         }
         let Some((service, port)) = self.call.named() else { return Ok(None) };
         let decision = self.decide(policy, service, port, wanted, |operation| {
-            authorize(policy, self.call.principal(), service, operation)
+            authorize(policy, &self.call.principal_for_rules(policy), service, operation)
         });
         if let Some(reason) = decision.refused {
             return Err(reason.into());
@@ -180,7 +180,11 @@ impl<'a> CallPolicies<'a> {
         for binding in policy.bindings(self.scope) {
             let service = &binding.service;
             let decision = self.decide(policy, service, binding.port.key(), wanted, |operation| {
-                policy.authorize_binding(self.call.principal(), &binding, operation)
+                policy.authorize_binding(
+                    &self.call.principal_for_rules(policy),
+                    &binding,
+                    operation,
+                )
             });
             let outcome = match decision.refused {
                 None => decision.dry_run_denial().cloned(),
@@ -225,7 +229,7 @@ impl<'a> CallPolicies<'a> {
                 }
             }
         }
-        let request = request.for_rules(user.as_ref());
+        let request = request.for_rules(policy, user.as_ref());
         if let Some(pending) = pending {
             return authorize(&Operation::Request { port, request: request.with_pending(pending) });
         }

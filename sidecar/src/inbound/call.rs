@@ -7,9 +7,10 @@ use super::unmeshed_caller::{DialedApplication, UnmeshedCaller};
 use crate::config::SourceAddressMode;
 use crate::peer::{LocalIngress, PeerConnection, StreamPeer};
 use causeway_model::{PortKey, ServiceName, ServicePort};
-use causeway_policy::Caller;
+use causeway_policy::{Caller, InboundPolicy};
 use causeway_wire::CloseCode;
 use causeway_wire::data::StreamHeader;
+use std::borrow::Cow;
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
@@ -54,6 +55,33 @@ impl<'a> InboundCall<'a> {
         }
     }
 
+    /// The client for which the caller says that it calls.
+    pub(super) fn client(&self) -> Option<IpAddr> {
+        match self.caller {
+            InboundCaller::Meshed(_, header) | InboundCaller::Ingress(_, header) => header.client,
+            InboundCaller::Unmeshed(_) => None,
+        }
+    }
+
+    /// The caller with that client, for access rules.
+    pub(super) fn principal_for_rules(&self, policy: &InboundPolicy) -> Cow<'a, Caller> {
+        match self.client() {
+            Some(ip) => Cow::Owned(self.principal().for_client(ip, policy.defaults())),
+            None => Cow::Borrowed(self.principal()),
+        }
+    }
+
+    /// The addresses of the caller and the application, as far as they are certain.
+    pub(super) fn addresses(&self) -> [Option<SocketAddr>; 2] {
+        let (source, header) = match self.caller {
+            InboundCaller::Meshed(peer, header) => (peer.source_ips().first().copied(), header),
+            InboundCaller::Ingress(_, header) => (header.client, header),
+            InboundCaller::Unmeshed(unmeshed) => return [Some(unmeshed.from), Some(unmeshed.to)],
+        };
+        let destination = self.inbound.app.addr(&header.service, header.port);
+        [source.map(|ip| SocketAddr::new(ip, 0)), destination]
+    }
+
     /// The service and port that the caller has named.
     pub(super) fn named(&self) -> Option<(&'a ServiceName, PortKey)> {
         match self.caller {
@@ -93,7 +121,7 @@ impl<'a> InboundCall<'a> {
         &self,
         outside_server: Option<SocketAddr>,
     ) -> Result<DialedApplication, StreamRefusal> {
-        let StreamHeader { service, port, deadline_ms, .. } = match self.caller {
+        let header @ StreamHeader { service, port, deadline_ms, .. } = match self.caller {
             InboundCaller::Meshed(_, header) | InboundCaller::Ingress(_, header) => header,
             InboundCaller::Unmeshed(unmeshed) => return Box::pin(unmeshed.dial()).await,
         };
@@ -109,7 +137,7 @@ impl<'a> InboundCall<'a> {
             ms => own.min(Duration::from_millis(ms.into())),
         };
         let dialed = match outside_server {
-            Some(server) => Box::pin(inbound.app.dial_server(service, *port, server, limit)).await,
+            Some(server) => Box::pin(inbound.app.dial_server(header, server, limit)).await,
             None => inbound.app.dial_from(service, *port, self.source_ips(), limit).await,
         };
         let tcp = dialed.map_err(|error| match error.code() {

@@ -27,6 +27,7 @@ use super::call::InboundCall;
 use super::refusal::violation;
 use super::request::InboundRequest;
 use crate::access_log::{AccessLogEntry, grpc_status};
+use crate::external_auth::ClientHeaderEdits;
 use crate::load_balancing::status_outcome;
 use admission::Admission;
 use bytes::Bytes;
@@ -59,6 +60,9 @@ pub(super) trait Responder: Send {
 
     /// Sets the load report to send with the response, if this kind of caller can use one.
     fn set_load(&mut self, _load: LoadReport) {}
+
+    /// The changes to make in whichever response is sent.
+    fn header_edits(&mut self) -> &mut ClientHeaderEdits;
 
     /// Sends the response to its end, and records how it ended. Calls `on_frame` for each frame of
     /// the body.
@@ -98,7 +102,9 @@ pub(super) async fn serve_request(
 ) -> Result<(), RequestFailure> {
     let mut admission = Admission::new(call, request);
     let _permit = if admission.may_ask_servers() {
-        Box::pin(decide_with_progress(call, &mut admission, responder, access)).await?
+        let decided = Box::pin(decide_with_progress(call, &mut admission, responder, access)).await;
+        responder.header_edits().extend(std::mem::take(&mut admission.for_client));
+        decided?
     } else {
         admission.decide(access).await?;
         Upstream::reserve(call)?
@@ -118,7 +124,9 @@ pub(super) async fn serve_request(
     access.mark_connected();
     let mut response = loop {
         if admission.update_policy() {
-            admission.decide(access).await?;
+            let decided = admission.decide(access).await;
+            responder.header_edits().extend(std::mem::take(&mut admission.for_client));
+            decided?;
         }
         let head = &admission.request().head;
         let outgoing = outgoing_request(call, head, sender.version(), body, access)?;

@@ -38,7 +38,9 @@ pub(super) fn raw_bytes_refusal() -> StreamRefusal {
 pub(super) fn needs_tls(inbound: &InboundProxy, header: &StreamHeader) -> bool {
     let is_enforced =
         matches!(inbound.config.plaintext, PlaintextMode::Enforce | PlaintextMode::Refuse);
-    if !is_enforced || *inbound.defaults.borrow() < Defaults::V0_3 {
+    let is_guarded = is_enforced && *inbound.defaults.borrow() >= Defaults::V0_3;
+    let is_from_outside = header.client.is_some();
+    if !is_guarded && !is_from_outside {
         return false;
     }
     let policy = inbound.current_policy();

@@ -4,7 +4,7 @@ use super::end_user::EndUser;
 use super::refusal::{StreamRefusal, violation};
 use causeway_http::RequestHead;
 use causeway_model::ServiceName;
-use causeway_policy::{AccessRequest, Claims};
+use causeway_policy::{AccessRequest, Claims, InboundPolicy};
 use causeway_runtime::clock::unix_now;
 use http::{HeaderMap, Uri};
 use std::sync::Arc;
@@ -64,9 +64,14 @@ impl InboundRequest {
     }
 
     /// The request of `user`, as access rules see it.
-    pub(super) fn for_rules<'a>(&'a self, user: Option<&'a EndUser>) -> AccessRequest<'a> {
+    pub(super) fn for_rules<'a>(
+        &'a self,
+        policy: &InboundPolicy,
+        user: Option<&'a EndUser>,
+    ) -> AccessRequest<'a> {
         let request = |claims| {
             AccessRequest::new(&self.head.method, &self.target, &self.head.headers, claims)
+                .with_defaults(policy.defaults())
         };
         match user {
             Some(user) => request(&user.claims).trusted_by(&user.trusting_policies),

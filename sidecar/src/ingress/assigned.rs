@@ -1,13 +1,17 @@
 //! Compiles the entries from a controller into host tables. Unchanged parts keep their state.
 
-use super::certificates::expiry_problem;
+use super::certificates::certificate_problem;
 use super::hosts::{AssignedRoutes, HostTable, HostTarget};
+use super::tls::ListenerTls;
 use crate::names::SubscribedService;
 use crate::routing::{OutboundRoute, PortRouteTable};
 use causeway_control::CachedRoute;
-use causeway_identity::{IdentityError, PublicCertificate, PublicCertificateSet};
+use causeway_identity::{
+    ClientAuthorities, IdentityError, PublicCertificate, PublicCertificateSet,
+};
 use causeway_model::ingress::{
-    self, BackendEntry, IngressEntries, IngressEntry, IngressProtocol, ListenerEntry,
+    self, BackendEntry, ClientValidation, IngressEntries, IngressEntry, IngressProtocol,
+    ListenerEntry,
 };
 use causeway_model::{PortKey, Revision, ServiceName, VipName};
 use causeway_wire::view::ServiceView;
@@ -15,20 +19,36 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::SystemTime;
 use tokio::sync::watch;
-use tokio_rustls::TlsAcceptor;
 
+/// What a listener for HTTPS needs for handshakes.
 struct ListenerCertificates {
     parsed: Vec<PublicCertificate>,
-    acceptor: TlsAcceptor,
+    clients: Option<Arc<ClientAuthorities>>,
+    /// `None` until it has had a certificate.
+    tls: Option<Arc<ListenerTls>>,
 }
 
 impl ListenerCertificates {
-    fn new(texts: &[Arc<str>]) -> Result<Self, IdentityError> {
+    /// Without `texts`, it keeps the certificates from `before`.
+    fn new(
+        texts: &[Arc<str>],
+        validation: Option<&ClientValidation>,
+        before: Option<&Self>,
+    ) -> Result<Self, IdentityError> {
         let parsed = texts.iter().map(|pem| PublicCertificate::from_pem(pem, pem));
-        let parsed = parsed.collect::<Result<Vec<_>, _>>()?;
+        let mut parsed = parsed.collect::<Result<Vec<_>, _>>()?;
+        if let Some(before) = before
+            && parsed.is_empty()
+        {
+            parsed.clone_from(&before.parsed);
+        }
+        let clients =
+            validation.map(|one| ClientAuthorities::from_pem(&one.authorities, one.is_optional));
+        let clients = clients.transpose()?.map(Arc::new);
         let set = Arc::new(PublicCertificateSet::default());
         set.replace(&parsed);
-        Ok(Self { parsed, acceptor: set.server_config()?.into() })
+        let tls = (!parsed.is_empty()).then(|| ListenerTls::new(set, clients.clone()));
+        Ok(Self { parsed, clients, tls: tls.transpose()?.map(Arc::new) })
     }
 }
 
@@ -61,12 +81,19 @@ impl AssignedConfiguration {
     }
 
     fn read(&mut self, key: &Arc<str>, text: &str) -> Result<(), Box<dyn std::error::Error>> {
-        let entry = serde_json::from_str(text)?;
+        let (entry, validation) = match serde_json::from_str(text)? {
+            IngressEntry::MutualTlsListener(listener, validation) => {
+                (IngressEntry::Listener(listener), Some(validation))
+            }
+            other => (other, None),
+        };
         if let IngressEntry::Listener(ListenerEntry { protocol, certificates, .. }) = &entry {
-            if *protocol != IngressProtocol::Https {
+            if *protocol == IngressProtocol::Https {
+                let before = self.certificates.get(key);
+                let new = ListenerCertificates::new(certificates, validation.as_ref(), before)?;
+                self.certificates.insert(key.clone(), new);
+            } else {
                 self.certificates.remove(key);
-            } else if !certificates.is_empty() {
-                self.certificates.insert(key.clone(), ListenerCertificates::new(certificates)?);
             }
         }
         self.entries.insert(key.clone(), entry);
@@ -76,9 +103,9 @@ impl AssignedConfiguration {
     /// Describes what needs attention.
     pub(crate) fn problems(&self) -> impl Iterator<Item = String> {
         let expiring = self.certificates.iter().flat_map(|(key, all)| {
-            all.parsed
-                .iter()
-                .filter_map(move |certificate| expiry_problem(certificate, key, SystemTime::now()))
+            all.parsed.iter().filter_map(move |certificate| {
+                certificate_problem(certificate, key, SystemTime::now())
+            })
         });
         self.errors.values().cloned().chain(expiring)
     }
@@ -94,7 +121,7 @@ impl AssignedConfiguration {
     pub(crate) fn compile(
         &mut self,
         name: &ServiceName,
-        subscribe: &dyn Fn(&VipName) -> SubscribedService,
+        subscribe: &dyn Fn(&VipName, u16) -> SubscribedService,
     ) -> BTreeMap<u16, HostTable<HostTarget>> {
         let mut routes = self.routes_by_listener();
         let before = std::mem::take(&mut self.tables);
@@ -116,9 +143,13 @@ impl AssignedConfiguration {
                 |routes| PortRouteTable::new(name, port, Arc::new(routes), before, subscribe);
             let table = routes.remove(key).map(compile).map(Arc::new);
             self.tables.extend(table.clone().map(|table| (key.clone(), table)));
-            let tls = self.certificates.get(key).map(|certificates| certificates.acceptor.clone());
-            let assigned =
-                Some(AssignedRoutes { table, tls, http2_backends: http2.clone() }.into());
+            let certificates = self.certificates.get(key);
+            let assigned = Some(Arc::new(AssignedRoutes {
+                table,
+                tls: certificates.and_then(|certificates| certificates.tls.clone()),
+                clients: certificates.and_then(|certificates| certificates.clients.clone()),
+                http2_backends: http2.clone(),
+            }));
             let route = OutboundRoute::new(name.clone(), PortKey::tcp(port), view.clone());
             ports
                 .entry(port)

@@ -1,6 +1,9 @@
 //! Loads an ingress's certificates, and reloads them when their files change.
 
-use crate::config::CertificateSpec;
+use super::client_ca_file::ClientCaFile;
+use super::tls::{ListenerTls, SharedTls};
+use crate::config::{CertificateSpec, IngressProtocol, IngressSettings};
+use arc_swap::ArcSwap;
 use causeway_identity::{
     IdentityError, MAX_CLOCK_SKEW, PublicCertificate, PublicCertificateSet, fingerprint,
 };
@@ -26,6 +29,12 @@ pub enum CertificateFileError {
     /// Clients would refuse this replacement.
     #[error("{0}: the certificate has expired or is not valid yet")]
     NotCurrent(CertificateSpec),
+    /// The file with the CAs of clients is unusable.
+    #[error("client-ca: {0}")]
+    ClientCa(String),
+    /// rustls refuses the result.
+    #[error(transparent)]
+    Tls(#[from] IdentityError),
 }
 
 struct LoadedCertificate {
@@ -37,19 +46,28 @@ struct LoadedCertificate {
 }
 
 /// The configured certificates.
-#[derive(Default)]
 pub(crate) struct CertificateFiles {
     loaded: Vec<LoadedCertificate>,
-    pub(crate) set: Arc<PublicCertificateSet>,
+    set: Arc<PublicCertificateSet>,
+    client_ca: Option<ClientCaFile>,
+    pub(crate) tls: SharedTls,
     /// The exact host names that they should cover.
-    pub(crate) hosts: Vec<String>,
+    hosts: Vec<String>,
 }
 
 impl CertificateFiles {
     /// An expired certificate is loaded, so that it does not stop the other hosts. Blocks.
-    pub(crate) fn load(specs: &[CertificateSpec]) -> Result<Self, CertificateFileError> {
-        let loaded = specs.iter().filter_map(|spec| read(spec, None).transpose());
-        let files = Self { loaded: loaded.collect::<Result<_, _>>()?, ..Self::default() };
+    pub(crate) fn load(settings: &IngressSettings) -> Result<Self, CertificateFileError> {
+        let loaded = settings.certificate.iter().filter_map(|spec| read(spec, None).transpose());
+        let loaded = loaded.collect::<Result<_, _>>()?;
+        let client_ca = ClientCaFile::load(settings).map_err(CertificateFileError::ClientCa)?;
+        let set = Arc::<PublicCertificateSet>::default();
+        let clients = client_ca.as_ref().map(|file| Arc::clone(&file.authorities));
+        let tls = Arc::new(ArcSwap::from_pointee(ListenerTls::new(Arc::clone(&set), clients)?));
+        let secure = settings.entries().filter(|(protocol, _)| *protocol == IngressProtocol::Https);
+        let hosts = secure.filter_map(|(_, spec)| Some(spec.host.as_ref()?.to_string()));
+        let hosts = hosts.filter(|host| !host.starts_with('*')).collect();
+        let files = Self { loaded, set, client_ca, tls, hosts };
         files.publish();
         Ok(files)
     }
@@ -72,15 +90,29 @@ impl CertificateFiles {
                         .extend((loaded.failures >= 2).then(|| format!("not reloaded: {error}")));
                 }
             }
-            problems.extend(expiry_problem(&loaded.certificate, &loaded.spec.chain.display(), now));
+            problems.extend(certificate_problem(
+                &loaded.certificate,
+                &loaded.spec.chain.display(),
+                now,
+            ));
         }
         if has_changed {
             self.publish();
         }
+        problems.extend(self.reload_client_ca().err().map(|why| format!("not reloaded: {why}")));
         let uncovered = self.hosts.iter().filter(|host| !self.set.covers(host));
         problems
             .extend(uncovered.map(|host| format!("no certificate is valid for the host {host}")));
         problems
+    }
+
+    fn reload_client_ca(&mut self) -> Result<(), CertificateFileError> {
+        let Some(file) = &mut self.client_ca else { return Ok(()) };
+        if file.reload().map_err(CertificateFileError::ClientCa)? {
+            let clients = Some(Arc::clone(&file.authorities));
+            self.tls.store(Arc::new(ListenerTls::new(Arc::clone(&self.set), clients)?));
+        }
+        Ok(())
     }
 
     fn publish(&self) {
@@ -103,13 +135,19 @@ impl LoadedCertificate {
     }
 }
 
-/// Describes the expiry of the `certificate` from `source`, if it is near.
-pub(super) fn expiry_problem(
+/// Says why clients refuse the `certificate` from `source`, or soon will.
+pub(super) fn certificate_problem(
     certificate: &PublicCertificate,
     source: &dyn std::fmt::Display,
     now: SystemTime,
 ) -> Option<String> {
     let PublicCertificate { not_before, not_after, .. } = *certificate;
+    if let Some(defect) = certificate.defect {
+        return Some(format!("the certificate from {source} {defect}"));
+    }
+    if now + MAX_CLOCK_SKEW < not_before {
+        return Some(format!("the certificate from {source} is not valid yet: check the clock"));
+    }
     let Ok(left) = not_after.duration_since(now) else {
         return Some(format!("the certificate from {source} has expired"));
     };

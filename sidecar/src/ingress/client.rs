@@ -1,31 +1,34 @@
 //! Admits the requests of one client connection.
 
+use super::client_certificate::ClientCertificate;
 use super::forwarded;
 use super::hosts::{AssignedRoutes, HostTable, HostTarget};
 use super::limits::{ClientPermit, IngressLimits};
+use super::tls::SharedTls;
 use super::upload_timeout::UploadTimeout;
 use crate::config::{IngressProtocol, IngressSettings};
 use crate::routing::OutboundRoute;
 use arc_swap::ArcSwap;
 use causeway_http::{AppBody, HttpRefusal, is_grpc, sanitize_from_outside};
-use causeway_model::ReasonCode;
+use causeway_identity::ClientAuthorities;
+use causeway_model::{Defaults, ReasonCode};
 use http::header::HOST;
 use http::uri::{Authority, Scheme};
 use http::{HeaderValue, Method, Request, Uri, Version};
 use hyper::body::Body;
+use std::borrow::Borrow;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, OnceLock};
 use tokio::net::TcpStream;
 use tokio::sync::OwnedSemaphorePermit;
-use tokio_rustls::TlsAcceptor;
 
 /// One address of an ingress.
 pub(crate) struct IngressPort {
     pub(crate) settings: Arc<IngressSettings>,
     pub(crate) limits: IngressLimits,
     pub(crate) hosts: ArcSwap<HostTable<HostTarget>>,
-    /// `None` for plain HTTP.
-    pub(crate) tls: Option<TlsAcceptor>,
+    /// For the hosts that a controller has given no certificate. `None` for plain HTTP and TCP.
+    pub(crate) tls: Option<SharedTls>,
 }
 
 impl IngressPort {
@@ -48,11 +51,24 @@ impl IngressPort {
         }
         Ok(target.clone())
     }
+
+    /// The CAs of the clients of `target`, if it asks for certificates.
+    fn client_authorities(&self, target: &HostTarget) -> Option<Arc<ClientAuthorities>> {
+        match &target.assigned {
+            Some(assigned) => assigned.clients.clone(),
+            None => self.tls.as_ref()?.load().clients.clone(),
+        }
+    }
 }
 
 impl HostTarget {
-    /// The destination of a TLS connection that the ingress does not terminate.
-    pub(crate) fn passthrough_route(mut self, name: &str) -> Result<OutboundRoute, HttpRefusal> {
+    /// Whether the ingress passes its connections on as they are.
+    pub(crate) fn is_relayed(&self) -> bool {
+        matches!(self.protocol, IngressProtocol::Passthrough | IngressProtocol::Tcp)
+    }
+
+    /// The destination of such a connection, which is for the server `name`.
+    pub(crate) fn relay_route(mut self, name: &str) -> Result<OutboundRoute, HttpRefusal> {
         if let Some(AssignedRoutes { table, .. }) = self.assigned.as_deref() {
             let routed =
                 table.as_ref().and_then(|table| table.route_server_name(name, &mut self.route));
@@ -75,11 +91,18 @@ pub(crate) struct IngressClient {
     pub(crate) peer: SocketAddr,
     /// The name in its ClientHello, if that has selected the listener.
     pub(crate) server_name: Option<String>,
+    pub(crate) certificate: ClientCertificate,
     /// That of the request which has upgraded the connection.
     pub(crate) upgrade_permit: OnceLock<ClientPermit>,
     pub(crate) _client_permit: Option<ClientPermit>,
     /// For the connection and its descriptor.
     pub(crate) _permits: [Option<OwnedSemaphorePermit>; 2],
+}
+
+impl Borrow<TcpStream> for IngressClient {
+    fn borrow(&self) -> &TcpStream {
+        &self.tcp
+    }
 }
 
 /// A request that may enter the mesh.
@@ -95,6 +118,7 @@ impl IngressClient {
     pub(crate) fn admit(
         &self,
         request: &mut Request<AppBody>,
+        defaults: Defaults,
     ) -> Result<IngressRequest, HttpRefusal> {
         if request.method() == Method::CONNECT {
             return Err(bad_request("an ingress does not accept CONNECT"));
@@ -106,14 +130,22 @@ impl IngressClient {
             forwarded::rewrite(request.headers_mut(), self.peer.ip(), scheme, is_trusted);
         make_absolute(request, scheme).ok_or_else(|| bad_request("invalid host or target"))?;
         let host = request.uri().host().unwrap_or_default();
-        let target = self.port.target(host, self.server_name.as_deref())?;
-        if target.protocol == IngressProtocol::Passthrough {
-            let text = "this host uses tls-passthrough, so it needs its own connection".to_owned();
+        let mut target = self.port.target(host, self.server_name.as_deref())?;
+        if target.is_relayed() {
+            let text = "this host is passed through, so it needs its own connection".to_owned();
             return Err(HttpRefusal { reason: ReasonCode::Misdirected, text });
         }
         if target.assigned.as_ref().is_some_and(|assigned| assigned.table.is_none()) {
             return Err(no_route(host));
         }
+        if let Some(authorities) = self.port.client_authorities(&target) {
+            self.certificate.admit(&authorities, request.headers_mut())?;
+        }
+        if defaults >= Defaults::V0_3 {
+            let uri = request.uri().clone();
+            forwarded::add_host(request.headers_mut(), &uri);
+        }
+        target.route.client = Some(ip);
         let permit = self.port.limits.requests.acquire(ip)?;
         if !request.body().is_end_stream() && !may_pause(request) {
             let limit = self.port.settings.client_timeout.get();

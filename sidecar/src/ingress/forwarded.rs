@@ -1,12 +1,17 @@
 //! The headers that tell an application where a request came from.
 
 use http::uri::Scheme;
-use http::{HeaderMap, HeaderName, HeaderValue};
+use http::{HeaderMap, HeaderName, HeaderValue, Uri};
 use std::net::{IpAddr, SocketAddr};
 
 const FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
+const HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
+const PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
+/// RFC 9440
+pub(super) const CLIENT_CERT: HeaderName = HeaderName::from_static("client-cert");
+pub(super) const CLIENT_SUBJECT: HeaderName = HeaderName::from_static("x-forwarded-client-subject");
 
 /// Replaces what only trusted proxies may claim about a request from `peer` over `scheme`. Returns
 /// the address and scheme of the client.
@@ -29,6 +34,8 @@ pub(super) fn rewrite(
     let mut hops = vec![peer.to_string()];
     let claimed =
         headers.get_all(FOR).iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
+    // a list may have empty elements (RFC 9110 section 5.6.1)
+    let claimed = claimed.filter(|element| !element.trim_ascii().is_empty());
     for earlier in claimed.rev().map_while(parse_address) {
         if !is_trusted(client) {
             break;
@@ -50,8 +57,19 @@ pub(super) fn rewrite(
     (client, scheme)
 }
 
+/// Adds the host and port in the client's `uri`, unless a trusted proxy has named them.
+pub(super) fn add_host(headers: &mut HeaderMap, uri: &Uri) {
+    let Some(Ok(host)) = uri.authority().map(|host| HeaderValue::from_str(host.as_str())) else {
+        return;
+    };
+    let default_port = if uri.scheme() == Some(&Scheme::HTTPS) { 443 } else { 80 };
+    headers.entry(HOST).or_insert(host);
+    headers.entry(PORT).or_insert(uri.port_u16().unwrap_or(default_port).into());
+}
+
 fn is_claim(name: &str) -> bool {
-    name.starts_with("x-forwarded-") || name == "forwarded" || name == "x-real-ip"
+    name.starts_with("x-forwarded-")
+        || matches!(name, "forwarded" | "x-real-ip" | "client-cert" | "client-cert-chain")
 }
 
 /// Some load balancers include the port.
@@ -72,6 +90,7 @@ mod tests {
             ("10.0.0.1", &[], "10.0.0.1"),
             ("10.0.0.1", &["10.0.0.9, 192.0.2.1"], "192.0.2.1, 10.0.0.1"),
             ("10.0.0.1", &["x,[fd00::1]:80", "10.0.0.2"], "fd00::1, 10.0.0.2, 10.0.0.1"),
+            ("10.0.0.1", &["192.0.2.1, ,10.0.0.2,"], "192.0.2.1, 10.0.0.2, 10.0.0.1"),
             ("10.0.0.1", &["192.0.2.1, unknown"], "10.0.0.1"),
         ] {
             let mut headers: HeaderMap =

@@ -1,12 +1,13 @@
 //! Maps the host names at one address to services.
 
+use super::tls::ListenerTls;
 use crate::config::IngressProtocol;
 use crate::routing::{OutboundRoute, PortRouteTable};
+use causeway_identity::ClientAuthorities;
 use causeway_model::ServiceName;
 use causeway_model::route::HostPattern;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
-use tokio_rustls::TlsAcceptor;
 
 /// The longest DNS name.
 const MAX_HOST_LEN: usize = 253;
@@ -24,7 +25,9 @@ pub(crate) struct HostTarget {
 pub(crate) struct AssignedRoutes {
     /// `None` if it has no routes.
     pub(crate) table: Option<Arc<PortRouteTable>>,
-    pub(crate) tls: Option<TlsAcceptor>,
+    pub(crate) tls: Option<Arc<ListenerTls>>,
+    /// Who may call, also while it has no certificate of its own.
+    pub(super) clients: Option<Arc<ClientAuthorities>>,
     pub(super) http2_backends: Arc<BTreeSet<(ServiceName, u16)>>,
 }
 

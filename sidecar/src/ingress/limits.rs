@@ -66,7 +66,10 @@ impl ClientQuota {
         }
         let count = used.by_client.entry(client).or_default();
         if *count >= per_client {
-            let text = format!("{client} has {per_client} {what}, which is max-per-client");
+            let text = format!(
+                "{client} has {per_client} {what}, which is max-per-client; if that is a load \
+                 balancer, set proxy-protocol-from or trusted-proxy"
+            );
             return Err(HttpRefusal { reason: ReasonCode::RateLimited, text });
         }
         *count += 1;

@@ -1,9 +1,12 @@
 //! Reads the PROXY protocol header, in which a load balancer names its client.
 
 use crate::first_bytes::{Patience, peek};
+use causeway_model::IpNetwork;
+use causeway_runtime::PreambleReader;
 use proxy_header::{ParseConfig, ProxyHeader};
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
+use std::sync::Arc;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 
@@ -24,6 +27,28 @@ pub(crate) async fn read_proxy_header(tcp: &mut TcpStream) -> io::Result<Option<
     tcp.read_exact(&mut vec![0; length]).await?;
     tracing::debug!(client = ?source, "read the PROXY protocol header");
     Ok(source)
+}
+
+/// For the telemetry port. The health checks of `balancers` may have a header, but those of the
+/// platform, from the same networks, do not.
+pub(crate) fn optional_proxy_header(balancers: Vec<IpNetwork>) -> PreambleReader {
+    PreambleReader(Arc::new(move |tcp| {
+        let from = tcp.peer_addr().map(|addr| addr.ip());
+        let is_balancer = from.is_ok_and(|ip| balancers.iter().any(|network| network.contains(ip)));
+        Box::pin(async move {
+            if is_balancer && peek(tcp, Patience::Unlimited, has_signature).await? {
+                read_proxy_header(tcp).await?;
+            }
+            Ok(())
+        })
+    }))
+}
+
+/// `None` if more bytes are needed.
+fn has_signature(bytes: &[u8]) -> Option<bool> {
+    let signatures: [&[u8]; 2] = [b"PROXY ", b"\r\n\r\n\0"];
+    let is_start = signatures.iter().any(|one| one.len() > bytes.len() && one.starts_with(bytes));
+    (!is_start).then(|| signatures.iter().any(|one| bytes.starts_with(one)))
 }
 
 #[cfg(test)]

@@ -2,17 +2,23 @@
 //!
 //! For a backend outside the mesh, the only endpoint is the ingress itself. Its streams reach the
 //! inbound proxy in memory, which connects to the servers. Access policies, retries and mirrors
-//! thus work as for other backends.
+//! thus work as for other backends. The inbound proxy also adds TLS, so a backend that expects it
+//! is treated the same way, even if the connections then go through the mesh.
 
 mod joining_backends;
+mod mesh_dialer;
 
 use super::{ConnectionProxy, IngressListener};
-use crate::config::{IngressProtocol, IngressSettings};
-use crate::ingress::{AssignedConfiguration, HostTable, HostTarget, IngressLimits, IngressPort};
+use crate::backend_dialer::MeshDialer;
+use crate::config::IngressSettings;
+use crate::ingress::{
+    AssignedConfiguration, HostTable, HostTarget, IngressLimits, IngressPort, SharedTls,
+};
 use crate::names::{ServiceDirectory, SubscribedService};
 use crate::socket_ownership::ListenerTasks;
 use arc_swap::ArcSwap;
 use causeway_control::ControlClient;
+use causeway_model::ingress::BackendEntry;
 use causeway_model::{
     Defaults, Epoch, Health, Protocol, ReasonCode, ServiceName, ServicePort, SpiffeRole, VipName,
 };
@@ -23,18 +29,17 @@ use causeway_wire::telemetry::{SidecarProblem, bounded_text};
 use causeway_wire::view::{EndpointView, Offer, ServiceView};
 use joining_backends::JoiningBackends;
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::timeout;
-use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// How often ports are retried and certificates checked. A removed backend stays for this long.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-type ServersByPort = BTreeMap<(ServiceName, u16), Vec<SocketAddr>>;
+type ServersByPort = BTreeMap<(ServiceName, u16), BackendEntry>;
+type SetBackends = dyn Fn(&ServersByPort, &dyn Fn(&BackendEntry) -> MeshDialer) + Send + Sync;
 type OpenPorts = BTreeMap<u16, (Arc<IngressPort>, DropGuard)>;
 
 /// Follows the controller's configuration.
@@ -46,11 +51,11 @@ pub(crate) struct AssignedIngress {
     pub(crate) settings: Arc<IngressSettings>,
     pub(crate) limits: IngressLimits,
     /// For listeners without certificates.
-    pub(crate) tls: TlsAcceptor,
+    pub(crate) tls: SharedTls,
     /// The policy of the inbound proxy.
     pub(crate) policy: watch::Receiver<Arc<InboundPolicy>>,
-    /// Tells the inbound proxy the backends outside the mesh.
-    pub(crate) set_servers: Box<dyn Fn(&ServersByPort) + Send + Sync>,
+    /// Tells the inbound proxy the backends to which it connects.
+    pub(crate) set_servers: Box<SetBackends>,
 }
 
 impl AssignedIngress {
@@ -76,9 +81,11 @@ impl AssignedIngress {
                 true => config.update(&entries),
                 false => servers.clear(),
             }
-            let outside = config.backends().filter(|backend| !backend.addresses.is_empty());
+            let outside = config
+                .backends()
+                .filter(|backend| !backend.addresses.is_empty() || backend.tls.is_some());
             let outside: ServersByPort = outside
-                .map(|backend| ((backend.service.clone(), backend.port), backend.addresses.clone()))
+                .map(|backend| ((backend.service.clone(), backend.port), backend.clone()))
                 .collect();
             // the policies have arrived before the entries, but may not be compiled yet
             let is_compiled = |policy: &Arc<InboundPolicy>| {
@@ -86,14 +93,17 @@ impl AssignedIngress {
             };
             drop(timeout(CHECK_INTERVAL, self.policy.clone().wait_for(is_compiled)).await);
             servers.extend(outside.clone());
-            (self.set_servers)(&servers);
-            joining.set_outside(outside.keys().map(|(service, _)| service.clone()).collect());
+            (self.set_servers)(&servers, &|backend| {
+                mesh_dialer::through_mesh(&self.proxy, &*self.services, backend)
+            });
+            let unmeshed = outside.values().filter(|backend| !backend.addresses.is_empty());
+            joining.set_outside(unmeshed.map(|backend| backend.service.clone()).collect());
 
             let defaults_before =
                 std::mem::replace(&mut defaults, *self.control.defaults().borrow());
             if has_changed || defaults != defaults_before || !errors.is_empty() {
-                let subscribe = |to: &VipName| {
-                    joining.hold(&to.service, self.subscribe(to, &outside, defaults))
+                let subscribe = |to: &VipName, port| {
+                    joining.hold(&to.service, self.subscribe(to, port, &outside, defaults))
                 };
                 errors = self.open(&mut ports, config.compile(&name, &subscribe));
             }
@@ -150,10 +160,13 @@ impl AssignedIngress {
     fn subscribe(
         &self,
         to: &VipName,
+        port: u16,
         outside: &ServersByPort,
         defaults: Defaults,
     ) -> SubscribedService {
-        if to.is_clusterset() {
+        let backend = outside.get(&(to.service.clone(), port));
+        let is_own = |one: &BackendEntry| !to.is_clusterset() || one.tls.is_some();
+        if !backend.is_some_and(is_own) {
             return self.services.subscribe(to);
         }
         let Some(own) = self.own_view(&to.service, outside) else {
@@ -219,5 +232,5 @@ impl AssignedIngress {
 }
 
 fn has_tls(hosts: &HostTable<HostTarget>) -> bool {
-    hosts.targets().any(|target| target.protocol != IngressProtocol::Http)
+    hosts.targets().any(|target| target.protocol.has_tls())
 }

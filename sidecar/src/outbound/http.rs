@@ -12,6 +12,7 @@ mod idle;
 mod ingress_requests;
 mod interim;
 mod mirror;
+mod request_body;
 mod response_body;
 mod response_error;
 mod retry;
@@ -27,7 +28,7 @@ use super::protocol_detection::declared_protocol;
 use crate::access_log::{AccessLogEntry, HttpLogFields};
 use crate::config::BalanceConfig;
 use crate::first_bytes::is_http2;
-use crate::ingress::AssignedRoutes;
+use crate::ingress::{AssignedRoutes, IngressClient};
 use crate::local_response::{ErrorFormat, LocalResponse};
 use crate::metrics::TrafficDirection;
 use crate::routing::{OutboundRoute, OutboundRouting, RoutedRequest};
@@ -43,7 +44,7 @@ use causeway_runtime::InSpan;
 use causeway_runtime::clock::since_epoch;
 use causeway_runtime::memory::unread_bytes;
 use client_connection::ClientConnection;
-use error_response::{failure_response, invalid_body_response, read_denial_text, refuse_request};
+use error_response::{denial_response, failure_response, invalid_body_response, refuse_request};
 use exchange::{HeadWithDeadline, ReceivedResponse, RequestOpener, RequestSender};
 use http::header::{TRANSFER_ENCODING, UPGRADE};
 use http::uri::Authority;
@@ -52,9 +53,10 @@ use http_body_util::BodyExt;
 use hyper::body::Body;
 use idle::RequestTracker;
 use interim::InterimForwarder;
+use request_body::{BodyLimit, collect_body, has_small_body};
 use response_body::ProxyResponseBody;
 use retry::{RoutedSender, with_deadline};
-use route_filters::{RouteContext, route_request};
+use route_filters::{RouteContext, RouteEffects, route_request};
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
@@ -79,7 +81,8 @@ enum CallerKind {
 struct HttpClientContext {
     /// The connection's source address.
     from: Option<SocketAddr>,
-    caller: CallerKind,
+    /// Set for the client of an ingress.
+    outside: Option<Arc<IngressClient>>,
     /// Forwards interim responses to the client.
     interim: InterimForwarder,
     /// Set for HTTP/1.1.
@@ -162,7 +165,7 @@ impl RequestProxy {
             let interim = InterimForwarder::new(interim);
             let client = HttpClientContext {
                 from,
-                caller: CallerKind::Application,
+                outside: None,
                 interim,
                 connection,
                 upgrade,
@@ -217,7 +220,9 @@ impl RequestProxy {
         mut route: OutboundRoute,
         client: HttpClientContext,
     ) -> Response<ProxyResponseBody> {
-        let HttpClientContext { from, caller, mut interim, connection, upgrade, assigned } = client;
+        let HttpClientContext { from, outside, mut interim, connection, upgrade, assigned } =
+            client;
+        let caller = if outside.is_some() { CallerKind::Outside } else { CallerKind::Application };
         let mut access = request_log_entry(&self.admission, self.streams.identity(), &route);
         access.src_addr = from;
         access.record_request(HttpLogFields::from_request(&request), request.headers());
@@ -227,17 +232,16 @@ impl RequestProxy {
         watch_caller(&mut request, caller_timeout, connection.as_ref(), &mut access);
 
         let mut routed = None;
+        let mut effects = RouteEffects::default();
         let table = assigned
             .as_ref()
             .map_or_else(|| self.routing.table_for(&route), |assigned| assigned.table.clone());
         if let Some(table) = table {
             let context = RouteContext {
                 instance: self.instance,
-                client: if caller == CallerKind::Outside {
-                    from.map(|client| client.ip())
-                } else {
-                    None
-                },
+                from,
+                outside: outside.as_deref(),
+                effects: &mut effects,
                 authorizer: &self.authorizer,
                 interim: &mut interim,
             };
@@ -253,10 +257,16 @@ impl RequestProxy {
             .await
             {
                 Ok((edited, rule)) => (request, routed) = (edited, Some(rule)),
-                Err(local) => return local.into_response(format, &mut access),
+                Err(local) => return effects.edit(local.into_response(format, &mut access)),
             }
         }
         let routed = routed.as_ref();
+        if outside.is_some_and(|one| has_small_body(&request, one.port.settings.body_buffer_size)) {
+            let deadline = routed.and_then(|routed| routed.deadline.at());
+            if let Err(local) = Box::pin(collect_body(request.body_mut(), deadline)).await {
+                return effects.edit(local.into_response(format, &mut access));
+            }
+        }
         access.trace.write_headers(request.headers_mut());
         let version = request.version();
         if caller == CallerKind::Outside {
@@ -272,7 +282,7 @@ impl RequestProxy {
             connection,
         ) {
             Ok(prepared) => prepared,
-            Err(local) => return local.into_response(format, &mut access),
+            Err(local) => return effects.edit(local.into_response(format, &mut access)),
         };
         opener.has_crash_retry = caller == CallerKind::Outside;
 
@@ -295,21 +305,22 @@ impl RequestProxy {
             }
         };
 
+        if let Some(local) = effects.body_limit.as_ref().and_then(BodyLimit::refusal) {
+            return effects.edit(local.into_response(format, &mut access));
+        }
         // an HTTP/2 body only fails together with its stream
         let error = access.wait().and_then(|wait| wait.upload_error());
         if let Some(error) = error
             && version != Version::HTTP_2
         {
-            return invalid_body_response(&error, format, access);
+            return effects.edit(invalid_body_response(&error, format, access));
         }
         let refuse = |reason, text, access| {
             refuse_request(reason, text, RefusingHop::Server, format, access)
         };
-        match received {
+        let response = match received {
             Ok(received) if is_denied(&received.head.headers) => {
-                access.record_peer_response(&received.head);
-                let text = Box::pin(read_denial_text(received)).in_span(span).await;
-                refuse(ReasonCode::Denied, text, access)
+                Box::pin(denial_response(received, format, access)).in_span(span).await
             }
             Ok(received) if received.head.headers.contains_key(CLOSED) => {
                 access.record_peer_response(&received.head);
@@ -341,7 +352,8 @@ impl RequestProxy {
                 relay_response(received, version, caller, routed, access)
             }
             Err(failure) => failure_response(&failure, format, access),
-        }
+        };
+        effects.edit(response)
     }
 
     /// Checks that the routed request can be sent, and encodes its head.

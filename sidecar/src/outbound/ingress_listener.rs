@@ -4,7 +4,11 @@ use super::{AcceptedConnection, ConnectionProxy, ConnectionSpawner, accept_loop}
 use crate::access_log::AccessLogEntry;
 use crate::config::IngressProtocol;
 use crate::first_bytes::{DetectedProtocol, is_http2, peek_server_name};
-use crate::ingress::{ClientSocket, HostTarget, IngressClient, IngressPort, read_proxy_header};
+use crate::ingress::{
+    HostTarget, IngressClient, IngressPort, ListenerTls, limit_socket, read_proxy_header,
+};
+use crate::routing::OutboundRoute;
+use crate::shared_socket::SharedSocket;
 use crate::wake_filter::poll_when_woken;
 use causeway_http::{HEADER_TIMEOUT, HttpRefusal};
 use causeway_model::ReasonCode;
@@ -26,6 +30,9 @@ use tokio_util::either::Either;
 /// Why a connection has ended early. `None` if the client has left or stayed silent, as health
 /// checks and browsers that connect in advance do.
 type EarlyEnd = Option<HttpRefusal>;
+
+/// Keeps its client within the limits for as long as it exists.
+type ClientSocket = SharedSocket<IngressClient>;
 
 /// Serves one address of an ingress.
 pub(crate) struct IngressListener {
@@ -78,7 +85,7 @@ impl IngressListener {
     ) -> Result<(), EarlyEnd> {
         let port = &self.port;
         let deadline = Instant::now() + HEADER_TIMEOUT;
-        ClientSocket::limit(&tcp, port.settings.client_timeout.get());
+        limit_socket(&tcp, port.settings.client_timeout.get());
         let local_port = tcp.local_addr().map_or(0, |addr| addr.port());
         let handshakes = &port.limits.handshakes;
         let count_failure = |end: &EarlyEnd| {
@@ -92,31 +99,21 @@ impl IngressListener {
         let is_limited = !port.is_trusted_proxy(peer.ip());
         let client_permit =
             is_limited.then(|| port.limits.connections.acquire(peer.ip())).transpose()?;
-        let mut server_name = None;
-        let mut tls = port.tls.clone();
-        let settings = &port.settings;
-        if tls.is_some() && (settings.from_controller || !settings.tls_passthrough.is_empty()) {
-            let name = Box::pin(by(deadline, peek_server_name(&tcp))).await;
-            let name = server_name.insert(name.inspect_err(count_failure)?);
-            match port.target(name, None) {
-                Ok(target) if target.protocol == IngressProtocol::Passthrough => {
-                    let route = target.passthrough_route(name)?;
-                    access.service = Some((route.service.clone(), route.port.port));
-                    let _open = port.limits.requests.acquire(peer.ip())?;
-                    tracing::debug!(name, service = %route, "passing TLS through");
-                    handshakes.record_success(local_port);
-                    let protocol = Some(DetectedProtocol::Opaque);
-                    Box::pin(self.proxy.proxy_tcp(&tcp, protocol, &route, access)).await;
-                    return Ok(());
-                }
-                Ok(target) => {
-                    tls = target.assigned.and_then(|assigned| assigned.tls.clone()).or(tls)
-                }
-                Err(_) if port.hosts.load().targets().any(has_default_certificate) => {
-                    tracing::debug!(name, "no host matches: using the default certificate");
-                }
-                Err(unknown) => return Err(Some(unknown)),
+        let server_name =
+            Box::pin(by(deadline, self.server_name(&tcp))).await.inspect_err(count_failure)?;
+        let name = server_name.as_deref().unwrap_or_default();
+        let mut tls = port.tls.as_ref().map(|tls| tls.load_full());
+        match port.target(name, None) {
+            Ok(target) if target.is_relayed() => {
+                handshakes.record_success(local_port);
+                return Box::pin(self.relay(&tcp, peer, target, name, access)).await;
             }
+            _ if server_name.is_none() => {}
+            Ok(target) => tls = target.assigned.and_then(|assigned| assigned.tls.clone()).or(tls),
+            Err(_) if port.hosts.load().targets().any(has_default_certificate) => {
+                tracing::debug!(name, "no host matches: using the default certificate");
+            }
+            Err(unknown) => return Err(Some(unknown)),
         }
         access.mark_http_connection();
         allow_moves();
@@ -125,6 +122,7 @@ impl IngressListener {
             tcp: Arc::new(tcp),
             peer,
             server_name,
+            certificate: Default::default(),
             upgrade_permit: OnceLock::new(),
             _client_permit: client_permit,
             _permits: [Some(permit), access.descriptor.take()],
@@ -134,6 +132,32 @@ impl IngressListener {
         handshakes.record_success(local_port);
         tracing::debug!(client = %peer, ?version, "serving a client of the ingress");
         Ok(Box::pin(self.proxy.requests.serve_outside(&client, io, version)).await?)
+    }
+
+    /// The name in the ClientHello, if that selects the listener.
+    async fn server_name(&self, tcp: &TcpStream) -> io::Result<Option<String>> {
+        let IngressPort { settings, tls, .. } = &*self.port;
+        if tls.is_none() || !settings.from_controller && settings.tls_passthrough.is_empty() {
+            return Ok(None);
+        }
+        peek_server_name(tcp).await.map(Some)
+    }
+
+    /// Passes on a connection from `peer` for the server `name`, without reading it.
+    async fn relay(
+        &self,
+        tcp: &TcpStream,
+        peer: SocketAddr,
+        target: HostTarget,
+        name: &str,
+        access: &mut AccessLogEntry,
+    ) -> Result<(), EarlyEnd> {
+        let route = OutboundRoute { client: Some(peer.ip()), ..target.relay_route(name)? };
+        access.service = Some((route.service.clone(), route.port.port));
+        let _open = self.port.limits.requests.acquire(peer.ip())?;
+        tracing::debug!(name, service = %route, "passing the connection through");
+        self.proxy.proxy_tcp(tcp, Some(DetectedProtocol::Opaque), &route, access).await;
+        Ok(())
     }
 
     async fn peer_address(&self, tcp: &mut TcpStream, from: SocketAddr) -> io::Result<SocketAddr> {
@@ -154,12 +178,15 @@ fn has_default_certificate(target: &HostTarget) -> bool {
 /// Terminates TLS, if the port has it, and finds the HTTP version.
 async fn handshake(
     client: &Arc<IngressClient>,
-    tls: Option<tokio_rustls::TlsAcceptor>,
+    tls: Option<Arc<ListenerTls>>,
 ) -> io::Result<(Either<Box<TlsStream<ClientSocket>>, ClientSocket>, Version)> {
-    let socket = ClientSocket(Arc::clone(client));
+    let socket = SharedSocket(Arc::clone(client));
     let (is_http2, io) = match tls {
         Some(acceptor) => {
             let tls = acceptor.accept(socket).await?;
+            if let Some(chain) = tls.get_ref().1.peer_certificates() {
+                client.certificate.chain.get_or_init(|| chain.to_vec());
+            }
             (tls.get_ref().1.alpn_protocol() == Some(b"h2"), Either::Left(Box::new(tls)))
         }
         None => (is_http2(&client.tcp).await, Either::Right(socket)),

@@ -416,6 +416,7 @@ async fn send_header<O: StreamOpener>(
         trace: Some(access.trace.for_stream_header()),
         deadline_ms: deadline_millis(left),
         member_of: connector.member_of(peer, route),
+        client: if peer.supports(causeway_wire::data::STREAM_CREDIT) { route.client } else { None },
     };
     let silent = (!O::UDP).then_some(&connector.silent);
     let changes_state = access.http.is_some() && !matches!(opener.early_use(), EarlyUse::Safe);

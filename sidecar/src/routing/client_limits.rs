@@ -7,7 +7,7 @@ use super::rule_state::SpecBoundState;
 use super::table::compile;
 use causeway_control::{CachedRoute, RouteCache};
 use causeway_model::route::{ParentRef, RateLimit, RouteRule};
-use causeway_model::{RequestPathError, ServiceName, SpiffeId};
+use causeway_model::{Defaults, RequestPathError, ServiceName, SpiffeId};
 use causeway_policy::route::{ClientLimiter, RouteTable, RuleId};
 use http::request;
 use parking_lot::Mutex;
@@ -123,8 +123,9 @@ impl PortRateLimits {
         &self,
         parts: &mut request::Parts,
         client: &SpiffeId,
+        defaults: Defaults,
     ) -> Result<(), ClientLimitError> {
-        let Some(matched) = self.routes.find(parts)? else { return Ok(()) };
+        let Some(matched) = self.routes.find(parts, defaults)? else { return Ok(()) };
         let rule = matched.rule.id();
         let Some(limiter) = self.rules.get(rule) else { return Ok(()) };
         limiter.get().try_acquire(client, Instant::now()).map_err(|left| {
@@ -171,7 +172,7 @@ mod tests {
         let mut passes = |limits: &ClientRateLimits| {
             limits
                 .for_port(&service, 80)
-                .is_none_or(|limits| limits.admit(&mut parts, &client).is_ok())
+                .is_none_or(|limits| limits.admit(&mut parts, &client, Defaults::V0_3).is_ok())
         };
         assert!(passes(&limits) && !passes(&limits));
         let other = json!({ "matches": [{ "path": { "value": "/other" } }] });

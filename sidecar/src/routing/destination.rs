@@ -20,6 +20,8 @@ pub(crate) struct OutboundRoute {
     pub(crate) is_virtual: bool,
     /// Whether a route lets this TCP connection leave the cluster because of load.
     pub(crate) tcp_overflow: bool,
+    /// The client for which an ingress calls.
+    pub(crate) client: Option<std::net::IpAddr>,
 }
 
 /// An address whose owner can change while a connection to it is open.
@@ -33,7 +35,15 @@ pub(crate) struct DialedAddress {
 
 impl OutboundRoute {
     pub(crate) fn new(service: ServiceName, port: PortKey, view: ServiceWatch) -> Self {
-        Self { service, port, view, dialed: None, is_virtual: false, tcp_overflow: false }
+        Self {
+            service,
+            port,
+            view,
+            dialed: None,
+            is_virtual: false,
+            tcp_overflow: false,
+            client: None,
+        }
     }
 
     /// The route to `port` of `name`.

@@ -8,7 +8,7 @@ use super::rule_state::RuleState;
 use crate::names::{ServiceWatch, SubscribedService};
 use causeway_control::CachedRoute;
 use causeway_model::route::RetryPolicy;
-use causeway_model::{PortKey, RequestPathError, ServiceName, VipName, WorkloadId};
+use causeway_model::{Defaults, PortKey, RequestPathError, ServiceName, VipName, WorkloadId};
 use causeway_policy::route::{
     AttemptFailure, Deadline, FailedAttempt, MatchedRoute, RouteBackend, RouteSource, RouteTable,
     RuleId, SessionToken, is_safe_to_repeat, retry_delay,
@@ -55,7 +55,7 @@ impl PortRouteTable {
         port: u16,
         cached: Arc<Vec<CachedRoute>>,
         before: Option<&Self>,
-        subscribe: &dyn Fn(&VipName) -> SubscribedService,
+        subscribe: &dyn Fn(&VipName, u16) -> SubscribedService,
     ) -> Self {
         let routes = compile(service, port, &cached, before.map(|before| &before.routes));
         let mut rules = FxHashMap::default();
@@ -73,10 +73,13 @@ impl PortRouteTable {
                 all.filter(|backend| backend.service != *service || backend.cluster.is_some())
             {
                 other_backends.entry(backend.clone()).or_insert_with(|| {
-                    subscribe(&VipName {
-                        service: backend.service.clone(),
-                        cluster: backend.cluster.clone(),
-                    })
+                    subscribe(
+                        &VipName {
+                            service: backend.service.clone(),
+                            cluster: backend.cluster.clone(),
+                        },
+                        backend.port,
+                    )
                 });
             }
         }
@@ -95,8 +98,12 @@ impl PortRouteTable {
     pub(crate) fn find(
         &self,
         parts: &mut request::Parts,
+        defaults: Defaults,
     ) -> Result<Option<MatchedRoute>, RequestPathError> {
-        self.routes.find(parts)
+        if self.routes.reads_paths() {
+            causeway_http::encode_fragment(parts);
+        }
+        self.routes.find(parts, defaults)
     }
 
     /// Picks a backend of the rule `matched` and points `route` at it.
@@ -177,7 +184,7 @@ impl PortRouteTable {
         Some(server)
     }
 
-    /// Points `route` at the backend for a TLS connection to the server `name`. `None` refuses it.
+    /// Points `route` at the backend for a connection to the server `name`. `None` refuses it.
     pub(crate) fn route_server_name(&self, name: &str, route: &mut OutboundRoute) -> Option<()> {
         let (parts, ()) = http::Request::builder().header("host", name).body(()).ok()?.into_parts();
         let mut matched = self.routes.match_request(&parts)?;

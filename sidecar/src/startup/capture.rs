@@ -123,7 +123,12 @@ impl CaptureSockets {
         let Self { tcp, udp, dns, vips } = self;
         let spec = &config.capture;
         let mut resolver = MeshNameResolver::default();
-        resolver.hosts = ResolvedHosts::with_system_search_list();
+        // only captured connections are judged by their names
+        let state_dir = match spec.capture {
+            CaptureMode::Redirect => config.state_dir.as_deref(),
+            _ => None,
+        };
+        resolver.hosts = ResolvedHosts::with_system_search_list(state_dir);
         let mut egress = EgressControl::new(spec.outside, resolver.hosts.clone());
         let dns_metrics = (!dns.udp.is_empty()).then(causeway_dns::DnsMetrics::default);
         let kubernetes_ips = match dns_metrics.clone() {

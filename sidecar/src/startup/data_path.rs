@@ -113,10 +113,11 @@ impl DataPathBuilder<'_> {
             );
         }
         let handshakes = listeners.ingress.as_ref().map(|one| Arc::clone(&one.limits.handshakes));
-        let certificates = listeners.ingress.map(|ingress| {
+        let started = listeners.ingress.map(|ingress| {
             ingress
                 .start(&outbound.connections, runtime, |spec| route(spec, PortKey::tcp(spec.port)))
         });
+        let (certificates, entries) = started.unzip();
         let listeners = AssignedListeners {
             assigned: self.control.assigned(),
             services: Arc::clone(&discovery) as _,
@@ -132,6 +133,7 @@ impl DataPathBuilder<'_> {
             app: app.clone(),
             certificates,
             handshakes,
+            entries: entries.unwrap_or_default(),
             egress: Arc::clone(&capture.egress),
             dns: capture.dns_metrics.clone(),
             metrics: self.admission.metrics.clone(),
@@ -173,7 +175,7 @@ impl DataPathBuilder<'_> {
             limits: ingress.limits.clone(),
             tls: ingress.tls.clone(),
             policy: inbound.policy.clone(),
-            set_servers: Box::new(move |servers| app.set_backends(servers)),
+            set_servers: Box::new(move |all, mesh| app.set_backends(all, mesh)),
         };
         let run = follower.run(self.readiness.block("the listeners from the controller"));
         self.tasks
@@ -295,7 +297,7 @@ impl DataPathBuilder<'_> {
     fn routing(&self, discovery: &Arc<ControlDiscovery>) -> Arc<OutboundRouting> {
         let discovery = Arc::clone(discovery);
         let subscribe = Box::new(move |name: &_| ServiceDirectory::subscribe(&*discovery, name));
-        Arc::new(OutboundRouting::new(self.control.routes(), subscribe))
+        Arc::new(OutboundRouting::new(self.control.routes(), self.control.defaults(), subscribe))
     }
 
     fn outbound(

@@ -1,6 +1,7 @@
 //! Hot restart: takes over from the previous process and hands over to the next.
 
 use super::sockets::StartupSockets;
+use crate::egress::ResolvedHosts;
 use crate::outbound::{FlowProxy, InheritedVipSockets};
 use crate::socket_ownership::SocketOwnership;
 use causeway_control::ControlClient;
@@ -39,6 +40,7 @@ impl SidecarHotRestart {
         control: ControlClient,
         drain: Drain,
         flows: Arc<FlowProxy>,
+        hosts: ResolvedHosts,
     ) {
         tokio::select! {
             () = readiness.wait() => {}
@@ -48,7 +50,10 @@ impl SidecarHotRestart {
         let late = match self.predecessor.take() {
             Some(process) => {
                 become_main_process();
-                process.confirm().await
+                let late = process.confirm().await;
+                // the previous process has just saved its latest answers
+                hosts.load();
+                late
             }
             None => PostReadySockets::default(),
         };
@@ -76,13 +81,16 @@ impl SidecarHotRestart {
             }
         };
         let retained = async {
+            hosts.save().await;
             if keeps_connections(&control) { flows.handover.collect().await } else { Vec::new() }
         };
         tokio::select! {
             never = flows.handover.sweep() => match never {},
+            never = hosts.keep_saved() => match never {},
             () = drain.started() => {
                 self.close();
                 listener.remove();
+                hosts.save().await;
             }
             successor = listener.hand_over(handover_set, retained) => {
                 tracing::info!(

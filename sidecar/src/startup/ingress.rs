@@ -2,8 +2,10 @@
 
 use super::error::SidecarError;
 use super::sockets::StartupSockets;
-use crate::config::{IngressProtocol, IngressSettings, ListenSpec};
-use crate::ingress::{CertificateFiles, HostTable, HostTarget, IngressLimits, IngressPort};
+use crate::config::{IngressSettings, ListenSpec};
+use crate::ingress::{
+    CertificateFiles, HostTable, HostTarget, IngressLimits, IngressPort, SharedTls,
+};
 use crate::outbound::{ConnectionProxy, IngressListener};
 use crate::relay::reset_tcp;
 use crate::routing::OutboundRoute;
@@ -14,7 +16,6 @@ use std::convert::Infallible;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio_rustls::TlsAcceptor;
 
 /// How long clients wait for an ingress that is joining its cluster.
 const JOIN_GRACE: Duration = Duration::from_secs(3);
@@ -23,9 +24,9 @@ const JOIN_GRACE: Duration = Duration::from_secs(3);
 pub(super) struct BoundIngress {
     pub(super) settings: Arc<IngressSettings>,
     pub(super) limits: IngressLimits,
-    pub(super) tls: TlsAcceptor,
+    pub(super) tls: SharedTls,
     certificates: CertificateFiles,
-    listeners: Vec<(SocketAddr, TcpListener, Option<TlsAcceptor>)>,
+    listeners: Vec<(SocketAddr, TcpListener, Option<SharedTls>)>,
 }
 
 impl BoundIngress {
@@ -33,22 +34,15 @@ impl BoundIngress {
         settings: IngressSettings,
         sockets: &mut StartupSockets,
     ) -> Result<Self, SidecarError> {
-        let mut certificates = CertificateFiles::load(&settings.certificate)?;
-        let secure = settings.entries().filter(|(protocol, _)| *protocol == IngressProtocol::Https);
-        let hosts = secure.filter_map(|(_, spec)| Some(spec.host.as_ref()?.to_string()));
-        certificates.hosts = hosts.filter(|host| !host.starts_with('*')).collect();
-        let tls = TlsAcceptor::from(Arc::clone(&certificates.set).server_config()?);
+        let certificates = CertificateFiles::load(&settings)?;
+        let tls = Arc::clone(&certificates.tls);
         let ports: BTreeMap<_, _> =
             settings.entries().map(|(kind, spec)| (spec.listen.addr, kind)).collect();
         let mut listeners = Vec::new();
         for (addr, protocol) in ports {
             let listener =
                 sockets.tcp("the ingress", protocol.flag(), format!("ingress {addr}"), addr)?;
-            listeners.push((
-                addr,
-                listener,
-                (protocol != IngressProtocol::Http).then(|| tls.clone()),
-            ));
+            listeners.push((addr, listener, protocol.has_tls().then(|| tls.clone())));
         }
         Ok(Self {
             limits: IngressLimits::new(&settings),
@@ -80,13 +74,14 @@ impl BoundIngress {
         std::future::pending().await
     }
 
-    /// Returns the certificates, which the caller keeps current.
+    /// Returns the certificates, which the caller keeps current, and the routes of the entries.
     pub(super) fn start(
         self,
         proxy: &Arc<ConnectionProxy>,
         runtime: &ListenerTasks,
         route: impl Fn(&ListenSpec) -> OutboundRoute,
-    ) -> CertificateFiles {
+    ) -> (CertificateFiles, Vec<OutboundRoute>) {
+        let mut routes = Vec::new();
         for (addr, socket, tls) in self.listeners {
             let entries = self.settings.entries().filter(|(_, spec)| spec.listen.addr == addr);
             let hosts = HostTable::new(entries.map(|(protocol, spec)| {
@@ -95,6 +90,7 @@ impl BoundIngress {
                     HostTarget { protocol, route: route(&spec.listen), assigned: None },
                 )
             }));
+            routes.extend(hosts.targets().map(|target| target.route.clone()));
             let settings = Arc::clone(&self.settings);
             let limits = self.limits.clone();
             let port =
@@ -102,7 +98,7 @@ impl BoundIngress {
             let listener = Arc::new(IngressListener { proxy: Arc::clone(proxy), port });
             runtime.spawn(format!("ingress {addr}"), listener.listen(socket));
         }
-        self.certificates
+        (self.certificates, routes)
     }
 }
 
@@ -111,5 +107,5 @@ impl BoundIngress {
 /// # Errors
 /// The first that is not.
 pub fn check_certificates(settings: &IngressSettings) -> Result<(), SidecarError> {
-    Ok(CertificateFiles::load(&settings.certificate).map(drop)?)
+    Ok(CertificateFiles::load(settings).map(drop)?)
 }

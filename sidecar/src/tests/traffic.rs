@@ -154,7 +154,7 @@ async fn a_thousand_streams_share_one_connection() {
     );
     // An idle stream holds little more than the relay's state, on both sides.
     let sizes = pair.client.task_sizes(target).await;
-    assert!(sizes.0 < 2912 && sizes.1 < 4400, "{sizes:?}");
+    assert!(sizes.0 < 2912 && sizes.1 < 4448, "{sizes:?}");
     drop(open);
     pair.client.ended(Outbound, "done", 1000).await;
     assert_eq!(pair.client.pool.load(target), 0);

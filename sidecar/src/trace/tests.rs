@@ -34,6 +34,7 @@ fn call(headers: &mut HeaderMap, samplers: [Option<Sampler>; 2]) -> (RecordTrace
         trace: Some(client.for_stream_header()),
         deadline_ms: 0,
         member_of: None,
+        client: None,
     });
     server.read_headers(headers, samplers[1]);
     server.write_headers(headers);

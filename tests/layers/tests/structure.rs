@@ -176,7 +176,7 @@ fn serialized_fields(version: u16) -> BTreeSet<String> {
         let is_route = relative(&module.file).starts_with("proto/model/src/route");
         for item in &module.items {
             // StoredPolicy and StoredEgressPolicy are the binary forms of the first two
-            let json_types = ["AccessPolicyFields", "EgressPolicy", "RouteEntry"];
+            let json_types = ["AccessPolicyFields", "EgressPolicy", "RouteEntry", "BackendEntry"];
             let is_json = match item {
                 syn::Item::Struct(found) if json_types.iter().any(|name| found.ident == name) => {
                     true

@@ -120,6 +120,11 @@ impl Mesh {
         self.binary.as_deref().unwrap_or_else(|| binary())
     }
 
+    /// Points `host` at `ip`, in a mesh [with names](Self::with_names).
+    pub fn set_name(&self, host: &str, ip: Ipv4Addr) {
+        self.names.as_ref().expect("a mesh with host names").set(host, ip);
+    }
+
     /// The flags that make the gateway `name` at `ip` advertise its host name, if it has one.
     pub(crate) fn advertise(&self, name: &str, ip: Ipv4Addr) -> Vec<String> {
         let Some(names) = &self.names else { return Vec::new() };

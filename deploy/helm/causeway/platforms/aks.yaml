@@ -1,6 +1,7 @@
 # Values for Azure Kubernetes Service (AKS).
 # They follow its documentation and have not run on it.
 profile: production
+agent: { raiseSocketBuffers: true }
 gateway:
   exposure:
     type: LoadBalancer

@@ -1,6 +1,7 @@
 # Values for Amazon EKS with EC2 nodes and the AWS Load Balancer Controller.
 # They follow its documentation and have not run on it.
 profile: production
+agent: { raiseSocketBuffers: true }
 gateway:
   exposure:
     type: LoadBalancer
@@ -13,6 +14,8 @@ gateway:
       # Each load balancer has one gateway, which can be in any zone.
       service.beta.kubernetes.io/aws-load-balancer-attributes: >-
         load_balancing.cross_zone.enabled=true
+      # Puts TCP and UDP on one port, if gateway.exposure.tcp is true.
+      service.beta.kubernetes.io/aws-load-balancer-enable-tcp-udp-listener: "true"
       # Health checks cannot use UDP.
       service.beta.kubernetes.io/aws-load-balancer-healthcheck-protocol: HTTP
       service.beta.kubernetes.io/aws-load-balancer-healthcheck-port: "7445"

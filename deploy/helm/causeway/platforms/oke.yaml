@@ -1,6 +1,9 @@
 # Values for Oracle Kubernetes Engine (OKE) with managed nodes.
 # They follow its documentation and have not run on it.
 profile: production
+# Most regions have one availability domain.
+faultDomainLabel: oci.oraclecloud.com/fault-domain
+agent: { raiseSocketBuffers: true }
 gateway:
   exposure:
     type: LoadBalancer

@@ -41,7 +41,8 @@ affinity:
 {{- end }}
 {{- if not (or $values.topologySpreadConstraints (eq (last .) "agent")) }}
 topologySpreadConstraints:
-  {{- range $key := list "topology.kubernetes.io/zone" "kubernetes.io/hostname" }}
+  {{- $zones := compact (list "topology.kubernetes.io/zone" (first .).Values.faultDomainLabel) }}
+  {{- range $key := append $zones "kubernetes.io/hostname" }}
   - maxSkew: 1
     topologyKey: {{ $key }}
     whenUnsatisfiable: ScheduleAnyway

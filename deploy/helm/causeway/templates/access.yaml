@@ -53,13 +53,20 @@ rules:
     verbs: [patch]
   {{- if (.Values.ingress).enabled }}
   - apiGroups: [gateway.networking.k8s.io]
-    resources: [gatewayclasses, gateways, tlsroutes]
+    resources: [gatewayclasses, gateways, tlsroutes, tcproutes, backendtlspolicies]
     verbs: [list, watch]
   - apiGroups: [gateway.networking.k8s.io]
-    resources: [gatewayclasses/status, gateways/status, tlsroutes/status]
+    resources:
+      - gatewayclasses/status
+      - gateways/status
+      - tlsroutes/status
+      - tcproutes/status
+      - backendtlspolicies/status
     verbs: [patch]
   # The certificates of listeners. RBAC cannot restrict this to their type.
   - { apiGroups: [""], resources: [secrets], verbs: [list, watch] }
+  # The CAs of clients and backends.
+  - { apiGroups: [""], resources: [configmaps], verbs: [list, watch] }
   - { apiGroups: [""], resources: [serviceaccounts], verbs: [get, create, patch, delete] }
   - { apiGroups: [policy], resources: [poddisruptionbudgets], verbs: [get, create, patch, delete] }
   - apiGroups: [apps]

@@ -39,6 +39,9 @@ spec:
           args:
             - {{ printf "--log=%s" .Values.gateway.log | quote }}
             - --log-format={{ .Values.gateway.logFormat }}
+            {{- if .Values.agent.raiseSocketBuffers }}
+            - --raise-socket-buffers
+            {{- end }}
           env:
             - { name: HOST_IP, valueFrom: { fieldRef: { fieldPath: status.hostIP } } }
           ports: [{ name: capture, containerPort: 7449, hostPort: 7449 }]

@@ -91,8 +91,18 @@ impl<'a> AccessComparison<'a> {
                 Admission::Some | Admission::All => may_pass = true,
             }
         }
+        let may_open = |&port: &PortKey| {
+            self.after.authorize(caller, self.service, &Operation::Opening { port }).is_allowed()
+        };
+        let depends_on_client =
+            self.after.reads_client_addresses(self.service) && self.ports.iter().any(may_open);
         let unknown = |why: String| Some(CallEffect::Unknown(why));
         match refusal {
+            _ if depends_on_client && (depends_on_request || refusal.is_some()) => unknown(
+                "the rules depend on the addresses of an ingress's clients, which the statistics \
+                 lack; try `mode: dry-run` first"
+                    .to_owned(),
+            ),
             _ if depends_on_request => unknown(
                 "the rules depend on the paths, methods, headers or tokens of its requests, which \
                  the statistics lack; try `mode: dry-run` first"

@@ -41,13 +41,20 @@ pub(super) async fn test_access(
     let (service, port) = parse_destination(&query.to)?;
     scope.require_name(&service.to_string())?;
     let catalog = state.replica.catalog();
+    let caller = match &query.client {
+        None => caller,
+        Some(_) if !caller.is_authenticated() => {
+            return Err(ApiError::invalid("client", "it needs the identity of an ingress in from"));
+        }
+        Some(ip) => caller.for_client(parse_field("client", ip)?, catalog.defaults()),
+    };
     let policy = inbound_policy(state.replica.node.cluster(), &catalog, &service);
     let (decision, message) = match &query.request {
         None => explain_access(&policy, &caller, &service, &Operation::Opaque { port }),
         Some(request) => {
             let head = TestRequestHead::from_request(request)?;
             let trusting = policies_trusting_token(&policy, &service, &head.claims);
-            let request = head.request().trusted_by(&trusting);
+            let request = head.request().trusted_by(&trusting).with_defaults(catalog.defaults());
             explain_access(&policy, &caller, &service, &Operation::Request { port, request })
         }
     };

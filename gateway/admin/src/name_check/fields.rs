@@ -28,6 +28,7 @@ const fn field(
 
 const POLICY: &str = "AccessPolicy";
 const ROUTE: &str = "Route";
+pub(super) const ROUTE_PARENT: &str = "spec.parentRefs[].name";
 const EGRESS: &str = "EgressPolicy";
 const CHECKS_FAIL: &str = "the requests that need this server fail";
 const RULE_MATCHES_NOTHING: &str = "this part of the rule matches no caller";
@@ -44,7 +45,7 @@ pub(super) static FIELDS: &[NameField] = &[
     field(POLICY, "spec.rules[].from[].serviceAccount", NameKind::Account, RULE_MATCHES_NOTHING),
     field(POLICY, "spec.namespaces.include[]", NameKind::CallerNamespace, SELECTS_NOTHING),
     field(POLICY, "spec.namespaces.exclude[]", NameKind::New, ""),
-    field(ROUTE, "spec.parentRefs[].name", NameKind::Service, "the route has no effect"),
+    field(ROUTE, ROUTE_PARENT, NameKind::Service, "the route has no effect"),
     field(ROUTE, "spec.parentRefs[].from[].namespace", NameKind::CallerNamespace, ROUTE_UNUSED),
     field(ROUTE, "spec.parentRefs[].from[].serviceAccount", NameKind::Account, ROUTE_UNUSED),
     field(

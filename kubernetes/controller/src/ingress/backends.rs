@@ -1,5 +1,6 @@
 //! Finds the ports of backends, and the servers of those outside the mesh.
 
+use super::backend_tls::BackendTlsPolicies;
 use super::cache::IngressObjects;
 use super::objects::{NamedPort, SliceObject};
 use crate::object_key::ObjectKey;
@@ -7,6 +8,7 @@ use causeway_model::Defaults;
 use causeway_model::ingress::BackendEntry;
 use std::collections::{BTreeSet, HashMap};
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 /// Maximum number of servers that an ingress uses per backend.
 const MAX_SERVERS: usize = 2048;
@@ -19,7 +21,17 @@ pub(super) struct BackendKey {
     pub(super) port: u16,
 }
 
+/// What a route depends on in the port of a backend.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct BackendPort {
+    /// The port by which the mesh knows it.
+    pub(super) number: u16,
+    /// Whether it is declared to speak TLS, but has no policy for that.
+    pub(super) lacks_tls_policy: bool,
+}
+
 pub(super) struct BackendIndex<'a> {
+    pub(super) tls_policies: BackendTlsPolicies<'a>,
     objects: &'a IngressObjects,
     /// By namespace and Service.
     slices: HashMap<(&'a str, &'a str), Vec<&'a SliceObject>>,
@@ -31,7 +43,7 @@ impl<'a> BackendIndex<'a> {
         for (key, slice) in &objects.slices {
             slices.entry((&*key.namespace, &*slice.service)).or_default().push(slice);
         }
-        Self { objects, slices }
+        Self { tls_policies: BackendTlsPolicies::new(objects), objects, slices }
     }
 
     fn declared_port(&self, key: &BackendKey) -> Result<&'a NamedPort, String> {
@@ -71,8 +83,8 @@ impl<'a> BackendIndex<'a> {
         })
     }
 
-    /// The port by which the mesh knows the backend. A headless Service has those of its pods.
-    pub(super) fn mesh_port(&self, key: &BackendKey) -> Result<u16, String> {
+    /// A headless Service has the ports of its pods.
+    pub(super) fn mesh_port(&self, key: &BackendKey) -> Result<BackendPort, String> {
         let port = self.declared_port(key)?;
         let is_headless = self
             .objects
@@ -80,14 +92,32 @@ impl<'a> BackendIndex<'a> {
             .get(&key.service)
             .is_some_and(|service| service.cluster_ip == "None");
         let target = is_headless.then(|| self.targets(key, port).next()).flatten();
-        Ok(target.map_or(key.port, |(_, target)| target))
+        let speaks_tls = ["https", "kubernetes.io/wss"]
+            .iter()
+            .any(|protocol| port.app_protocol.eq_ignore_ascii_case(protocol));
+        Ok(BackendPort {
+            number: target.map_or(key.port, |(_, target)| target),
+            lacks_tls_policy: speaks_tls
+                && self.tls_policies.find(&key.service, &port.name).is_none(),
+        })
+    }
+
+    /// The addresses of the nodes that have a ready pod of `service`.
+    pub(super) fn node_addresses(&self, service: &ObjectKey) -> Vec<String> {
+        let slices = self.slices.get(&(&*service.namespace, &*service.name)).into_iter().flatten();
+        let names = slices.flat_map(|slice| &slice.nodes);
+        let nodes = names.filter_map(|name| self.objects.nodes.get(&ObjectKey::new("", name)));
+        nodes.flatten().cloned().collect::<BTreeSet<_>>().into_iter().collect()
     }
 
     /// What an ingress that uses `all` must know about them, beyond what the mesh tells it.
     pub(super) fn entries<'k>(
         &self,
         all: impl Iterator<Item = &'k BackendKey> + Clone,
+        client_certificate: Option<&Arc<str>>,
     ) -> Vec<BackendEntry> {
+        let imported = all.clone().filter(|key| key.is_import);
+        let imported: BTreeSet<_> = imported.map(|key| (&key.service, key.port)).collect();
         // A Service and its import have one entry. Before 0.3 they also have one name.
         let prefers_import = self.objects.quotas.defaults < Defaults::V0_3;
         let preferred = all.clone().filter(|key| key.is_import == prefers_import);
@@ -97,15 +127,21 @@ impl<'a> BackendIndex<'a> {
             let declared = self.objects.declared.as_ref()?.get(&key.service);
             let is_outside = declared.is_some_and(|service| service.is_outside_mesh())
                 && preferred.contains(&key.service) != prefers_import;
+            let is_clusterset = imported.contains(&(&key.service, key.port));
+            let policy = self.tls_policies.find(&key.service, &port.name);
+            let own = client_certificate.cloned();
             Some(BackendEntry {
+                tls: policy.map(|policy| policy.settings(self.objects, own, is_clusterset)),
                 service: key.service.service_name().parse().ok()?,
-                port: self.mesh_port(key).ok()?,
+                port: self.mesh_port(key).ok()?.number,
                 http2: port.app_protocol == "kubernetes.io/h2c",
                 addresses: if is_outside { self.servers(key, port) } else { Vec::new() },
             })
         };
         all.filter_map(entry)
-            .filter(|backend| backend.http2 || !backend.addresses.is_empty())
+            .filter(|backend| {
+                backend.http2 || backend.tls.is_some() || !backend.addresses.is_empty()
+            })
             .collect()
     }
 

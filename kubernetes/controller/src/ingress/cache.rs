@@ -1,9 +1,11 @@
 //! Watches the objects that ingresses depend on.
 
+use super::ca_bundle::bundle;
 use super::objects::{
-    GATEWAY, GATEWAY_CLASS, GatewayObject, NamedPort, ROUTE_KINDS, RouteObject, ServiceObject,
-    SliceObject, certificate, field,
+    BACKEND_TLS_POLICY, GATEWAY, GATEWAY_CLASS, GatewayObject, NamedPort, ROUTE_KINDS, RouteObject,
+    ServiceObject, SliceObject, certificate, field, node_addresses,
 };
+use super::tls_policy::BackendTlsPolicy;
 use crate::api_client::{watch_backoff, watch_config};
 use crate::config::GrantPolicy;
 use crate::labels::INGRESS;
@@ -15,7 +17,7 @@ use crate::resources::grants::ReferenceGrants;
 use causeway_model::network_policy::LabelSet;
 use futures_util::stream::{BoxStream, SelectAll, StreamExt, select_all};
 use k8s_openapi::api::apps::v1::Deployment;
-use k8s_openapi::api::core::v1::{Namespace, Secret, Service};
+use k8s_openapi::api::core::v1::{ConfigMap, Namespace, Node, Secret, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::core::{ApiResource, DynamicObject};
 use kube::runtime::watcher::{Error, Event};
@@ -36,12 +38,17 @@ pub(super) struct IngressObjects {
     pub(super) classes: ByKey<DynamicObject>,
     pub(super) gateways: ByKey<GatewayObject>,
     /// In the order of [`ROUTE_KINDS`].
-    pub(super) routes: [ByKey<RouteObject>; 3],
+    pub(super) routes: [ByKey<RouteObject>; 4],
     /// The routes with events since the last plan.
     pub(super) changed_routes: BTreeSet<RouteId>,
     /// Changes with the grants, the namespaces and the lists, which can affect any route.
     pub(super) shared_version: u64,
     pub(super) certificates: ByKey<Result<Arc<str>, String>>,
+    /// The CA certificates in each ConfigMap.
+    pub(super) bundles: ByKey<Result<Arc<str>, String>>,
+    pub(super) tls_policies: ByKey<BackendTlsPolicy>,
+    /// Their addresses.
+    pub(super) nodes: ByKey<Vec<String>>,
     pub(super) namespaces: ByKey<LabelSet>,
     pub(super) services: ByKey<ServiceObject>,
     pub(super) slices: ByKey<SliceObject>,
@@ -80,12 +87,14 @@ impl IngressObjects {
         let mut kinds = vec![
             (ApiResource::erase::<Secret>(&()), watch_config().fields("type=kubernetes.io/tls")),
             (ApiResource::erase::<Deployment>(&()), watch_config().labels(&own)),
+            (ApiResource::erase::<ConfigMap>(&()), watch_config()),
+            (ApiResource::erase::<Node>(&()), watch_config()),
             (ApiResource::erase::<Namespace>(&()), watch_config()),
             (ApiResource::erase::<Service>(&()), watch_config()),
             (ApiResource::erase::<EndpointSlice>(&()), watch_config()),
             (crate::imports::resource(), watch_config()),
         ];
-        let standard = ROUTE_KINDS.iter().chain([&GATEWAY, &GATEWAY_CLASS]);
+        let standard = ROUTE_KINDS.iter().chain([&GATEWAY, &GATEWAY_CLASS, &BACKEND_TLS_POLICY]);
         kinds.extend(standard.map(|kind| (kind.resource(), watch_config())));
         let mut watches = vec![("ReferenceGrant".to_owned(), self.grants.watch(client.clone()))];
         for (resource, config) in kinds {
@@ -139,6 +148,9 @@ impl IngressObjects {
             "GatewayClass" => list.update(&mut self.classes, event, |class| class),
             "Gateway" => list.update(&mut self.gateways, event, GatewayObject::of),
             "Secret" => list.update(&mut self.certificates, event, |secret| certificate(&secret)),
+            "ConfigMap" => list.update(&mut self.bundles, event, |map| bundle(&map)),
+            "BackendTLSPolicy" => list.update(&mut self.tls_policies, event, BackendTlsPolicy::of),
+            "Node" => list.update(&mut self.nodes, event, |node| node_addresses(&node)),
             "Namespace" => list
                 .update(&mut self.namespaces, event, |namespace| namespace.labels().clone().into()),
             "Service" => {

@@ -2,9 +2,10 @@
 
 use super::assignment::IngressAssignment;
 use super::backends::BackendIndex;
+use super::ca_bundle::encoded_size;
 use super::cache::IngressObjects;
-use super::condition_reason::ConditionReason;
-use super::listeners::{PlannedListener, UnmetReason, condition};
+use super::condition_reason::{ConditionReason, UnmetReason, condition};
+use super::listeners::{PlannedListener, secret};
 use super::objects::{
     GatewayObject, KubeGatewayStatus, KubeReference, ListenerStatus, ServiceObject,
 };
@@ -14,11 +15,16 @@ use crate::kinds::GATEWAY_API;
 use crate::object_key::ObjectKey;
 use crate::resources::conditions::merged;
 use crate::resources::object_status::{ConditionStatus, StatusCondition};
-use causeway_model::ingress::{IngressEntries, IngressEntry};
+use causeway_model::Defaults;
+use causeway_model::ingress::{IngressEntries, IngressEntry, MAX_ENTRY_BYTES};
+use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
+
+/// The conditions that a Gateway only has with certain settings.
+const TLS_CONDITIONS: [&str; 2] = ["ResolvedRefs", "InsecureFrontendValidationMode"];
 
 pub(super) type PlannedGateways<'a> = BTreeMap<&'a ObjectKey, PlannedGateway<'a>>;
 
@@ -29,6 +35,8 @@ pub(super) struct PlannedGateway<'a> {
     /// The same as `ACCOUNT.NAMESPACE`.
     pub(super) ingress: Arc<str>,
     pub(super) listeners: Vec<PlannedListener<'a>>,
+    /// What it presents to backends, if it has one.
+    client_certificate: Option<Result<Arc<str>, UnmetReason>>,
 }
 
 impl<'a> PlannedGateway<'a> {
@@ -40,7 +48,12 @@ impl<'a> PlannedGateway<'a> {
         let listener = |spec| PlannedListener::new(objects, &key.namespace, &object.spec, spec);
         let listeners = object.spec.listeners.iter().map(listener).collect();
         let workload = workload_key(key);
-        Self { object, ingress: workload.service_name().into(), workload, listeners }
+        let reference =
+            KubeReference::deserialize(&object.spec.tls["backend"]["clientCertificateRef"]);
+        let client_certificate =
+            reference.ok().map(|to| client_certificate(objects, &key.namespace, &to));
+        let ingress = workload.service_name().into();
+        Self { object, ingress, workload, listeners, client_certificate }
     }
 
     fn service_type(&self) -> Option<&str> {
@@ -138,10 +151,12 @@ impl<'a> PlannedGateway<'a> {
         for listener in &mut self.listeners {
             listener.attached_routes = ingress.attached.get(&listener.key).copied().unwrap_or(0);
         }
-        let listeners = self.listeners.iter().filter_map(|listener| {
-            Some((listener.key.clone(), IngressEntry::Listener(listener.entry.clone()?)))
-        });
-        let backends = backends.entries(ingress.backends.keys()).into_iter();
+        let listeners = self
+            .listeners
+            .iter()
+            .filter_map(|listener| Some((listener.key.clone(), listener.entry()?)));
+        let own = self.client_certificate.iter().flatten().next();
+        let backends = backends.entries(ingress.backends.keys(), own).into_iter();
         let backends =
             backends.map(|backend| (backend.key().into(), IngressEntry::Backend(backend)));
         let text = |(key, entry)| Some((key, serde_json::to_string(&entry).ok()?.into()));
@@ -192,10 +207,32 @@ impl<'a> PlannedGateway<'a> {
         })
     }
 
+    fn addresses(&self, objects: &IngressObjects, backends: &BackendIndex<'_>) -> Vec<String> {
+        match objects.deployments.get(&self.workload).and(objects.services.get(&self.workload)) {
+            Some(service) if service.is_node_port && objects.quotas.defaults >= Defaults::V0_3 => {
+                backends.node_addresses(&self.workload)
+            }
+            Some(service) => service.addresses.clone(),
+            None => Vec::new(),
+        }
+    }
+
+    /// Those of [`TLS_CONDITIONS`] that apply.
+    fn tls_conditions(&self) -> impl Iterator<Item = StatusCondition> {
+        let [resolved, insecure] = TLS_CONDITIONS;
+        let resolved =
+            self.client_certificate.as_ref().map(|own| condition(resolved, own.as_ref().err()));
+        let mut validations = self.listeners.iter().flat_map(|listener| &listener.clients);
+        let is_insecure = validations.any(|clients| clients.is_optional);
+        let insecure = is_insecure.then(|| StatusCondition::met(insecure, "ConfigurationChanged"));
+        resolved.into_iter().chain(insecure)
+    }
+
     /// `excess` says which quota it exceeds.
     pub(super) fn status(
         &self,
         objects: &IngressObjects,
+        backends: &BackendIndex<'_>,
         excess: Option<String>,
         now: &str,
     ) -> KubeGatewayStatus {
@@ -208,7 +245,12 @@ impl<'a> PlannedGateway<'a> {
         if rejection.is_none() && !self.listeners.iter().all(PlannedListener::is_valid) {
             accepted = StatusCondition::met("Accepted", "ListenersNotValid");
         }
-        let wanted = vec![accepted, condition("Programmed", pending.as_ref())];
+        let mut wanted = vec![accepted, condition("Programmed", pending.as_ref())];
+        wanted.extend(self.tls_conditions());
+        let mut known = before.conditions.clone();
+        known.retain(|old| {
+            !TLS_CONDITIONS.contains(&&*old.name) || wanted.iter().any(|new| new.name == old.name)
+        });
         let listener = |listener: &PlannedListener<'_>| {
             let name = listener.spec.name.clone();
             let known = before
@@ -230,23 +272,30 @@ impl<'a> PlannedGateway<'a> {
                 ),
             }
         };
-        let service =
-            objects.deployments.get(&self.workload).and(objects.services.get(&self.workload));
         let address = |value: &String| {
             let kind = if value.parse::<IpAddr>().is_ok() { "IPAddress" } else { "Hostname" };
             json!({ "type": kind, "value": value })
         };
         KubeGatewayStatus {
             // the API allows 16
-            addresses: service
-                .iter()
-                .flat_map(|service| &service.addresses)
-                .take(16)
-                .map(address)
-                .collect(),
-            conditions: merged(Some(before.conditions.clone()), wanted, generation, now),
+            addresses: self.addresses(objects, backends).iter().take(16).map(address).collect(),
+            conditions: merged(Some(known), wanted, generation, now),
             listeners: self.listeners.iter().map(listener).collect(),
         }
+    }
+}
+
+fn client_certificate(
+    objects: &IngressObjects,
+    namespace: &str,
+    reference: &KubeReference,
+) -> Result<Arc<str>, UnmetReason> {
+    let invalid = |why| (ConditionReason::InvalidClientCertificateRef, why);
+    match secret(objects, namespace, reference) {
+        Ok(Ok(pem)) if encoded_size(&pem) <= MAX_ENTRY_BYTES / 2 => Ok(pem),
+        Ok(Ok(pem)) => Err(invalid(format!("it has {} bytes: shorten its chain", pem.len()))),
+        Ok(Err(why)) | Err((ConditionReason::InvalidCertificateRef, why)) => Err(invalid(why)),
+        Err(not_permitted) => Err(not_permitted),
     }
 }
 

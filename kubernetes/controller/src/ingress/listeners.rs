@@ -1,30 +1,24 @@
 //! Validates the listeners of a Gateway, and decides which routes they accept.
 
+use super::authorities::ResolvedAuthorities;
+use super::ca_bundle::encoded_size;
 use super::cache::IngressObjects;
-use super::condition_reason::ConditionReason;
+use super::condition_reason::{ConditionReason, UnmetReason};
 use super::objects::{GATEWAY, KubeGatewaySpec, KubeListener, KubeReference};
 use crate::inventory::requirements;
 use crate::kinds::GATEWAY_API;
 use crate::object_key::ObjectKey;
 use crate::resources::grants::GrantTarget;
-use crate::resources::object_status::StatusCondition;
-use causeway_model::ingress::{IngressProtocol, ListenerEntry, MAX_ENTRY_BYTES};
+use causeway_model::ingress::{
+    ClientValidation, IngressEntry, IngressProtocol, ListenerEntry, MAX_ENTRY_BYTES,
+};
 use causeway_model::route::HostPattern;
+use serde::Deserialize;
+use serde_json::Value;
 use std::sync::Arc;
 
 /// The port of the pods' metrics and probes.
 const TELEMETRY_PORT: u16 = 7446;
-
-/// The reason and message of a condition that is not met.
-pub(super) type UnmetReason = (ConditionReason, String);
-
-/// The condition `name`, which is met unless there is a `problem`.
-pub(super) fn condition(name: &str, problem: Option<&UnmetReason>) -> StatusCondition {
-    match problem {
-        Some((reason, message)) => StatusCondition::unmet(name, reason.as_str(), message),
-        None => StatusCondition::met(name, name),
-    }
-}
 
 pub(super) struct PlannedListener<'a> {
     pub(super) spec: &'a KubeListener,
@@ -35,7 +29,8 @@ pub(super) struct PlannedListener<'a> {
     pub(super) rejection: Option<UnmetReason>,
     pub(super) unresolved: Option<UnmetReason>,
     /// `None` if it gets no traffic.
-    pub(super) entry: Option<ListenerEntry>,
+    entry: Option<ListenerEntry>,
+    pub(super) clients: Option<ClientValidation>,
     pub(super) attached_routes: usize,
     host: Option<HostPattern>,
 }
@@ -53,6 +48,7 @@ impl<'a> PlannedListener<'a> {
             key: format!("listener {}", spec.name).into(),
             kinds: match entry.as_ref().map(|entry| entry.protocol) {
                 Ok(IngressProtocol::Passthrough) => vec!["TLSRoute"],
+                Ok(IngressProtocol::Tcp) => vec!["TCPRoute"],
                 Ok(_) => vec!["HTTPRoute", "GRPCRoute"],
                 Err(_) => Vec::new(),
             },
@@ -60,6 +56,7 @@ impl<'a> PlannedListener<'a> {
             unresolved: None,
             host: entry.as_ref().ok().and_then(|entry| entry.host.clone()),
             entry: entry.ok(),
+            clients: None,
             attached_routes: 0,
         };
         listener.restrict_kinds();
@@ -67,7 +64,45 @@ impl<'a> PlannedListener<'a> {
             listener.unresolved = Some(problem);
             listener.entry = None;
         }
+        listener.add_client_validation(objects, namespace, &gateway.tls["frontend"]);
         listener
+    }
+
+    /// Its entry, if it gets traffic.
+    pub(super) fn entry(&self) -> Option<IngressEntry> {
+        let entry = self.entry.clone()?;
+        Some(match self.clients.clone() {
+            Some(clients) => IngressEntry::MutualTlsListener(entry, clients),
+            None => IngressEntry::Listener(entry),
+        })
+    }
+
+    /// Without a valid CA, the listener is closed.
+    fn add_client_validation(
+        &mut self,
+        objects: &IngressObjects,
+        namespace: &str,
+        frontend: &Value,
+    ) {
+        let mut ports = frontend["perPort"].as_array().into_iter().flatten();
+        let own = ports.find(|entry| entry["port"] == self.spec.port);
+        let validation = &own.map_or(&frontend["default"], |entry| &entry["tls"])["validation"];
+        if self.spec.protocol != "HTTPS" || validation.is_null() {
+            return;
+        }
+        // so that a pod which cannot read the entry does not keep the one without validation
+        self.key = format!("{} with client certificates", self.key).into();
+        let references = Vec::deserialize(&validation["caCertificateRefs"]).unwrap_or_default();
+        let wrong_kind = ConditionReason::InvalidCaCertificateKind;
+        let resolved = ResolvedAuthorities::new(objects, namespace, &references, wrong_kind);
+        let is_optional = validation["mode"] == "AllowInsecureFallback";
+        self.clients =
+            resolved.pem.clone().map(|authorities| ClientValidation { authorities, is_optional });
+        if self.clients.is_none() {
+            self.rejection.get_or_insert(resolved.rejection());
+            self.entry = None;
+        }
+        self.unresolved = self.unresolved.take().or(resolved.problem);
     }
 
     fn restrict_kinds(&mut self) {
@@ -108,8 +143,7 @@ impl<'a> PlannedListener<'a> {
             .iter()
             .map(|reference| secret(objects, namespace, reference));
         let all: Result<Vec<_>, _> = secrets.collect::<Result<Vec<_>, _>>()?.into_iter().collect();
-        // text around the PEM blocks can grow sixfold in JSON
-        let size = |pem: &Arc<str>| serde_json::to_string(pem).map_or(0, |json| json.len());
+        let size = |pem: &Arc<str>| encoded_size(pem);
         let checked = all.and_then(|all| match all.iter().map(size).sum::<usize>() {
             0 => Err("there is no certificate: set tls.certificateRefs".to_owned()),
             size if size > MAX_ENTRY_BYTES / 2 => {
@@ -165,6 +199,7 @@ fn protocol(spec: &KubeListener) -> Result<IngressProtocol, UnmetReason> {
     match spec.protocol.as_str() {
         "HTTP" => Ok(IngressProtocol::Http),
         "HTTPS" => Ok(IngressProtocol::Https),
+        "TCP" => Ok(IngressProtocol::Tcp),
         "TLS" if spec.tls.mode == "Passthrough" => Ok(IngressProtocol::Passthrough),
         "TLS" => Err((
             ConditionReason::UnsupportedValue,
@@ -172,7 +207,7 @@ fn protocol(spec: &KubeListener) -> Result<IngressProtocol, UnmetReason> {
         )),
         other => Err((
             ConditionReason::UnsupportedProtocol,
-            format!("{other} is not supported: use HTTP, HTTPS or TLS"),
+            format!("{other} is not supported: use HTTP, HTTPS, TLS or TCP"),
         )),
     }
 }
@@ -189,23 +224,22 @@ fn validate(
             "the cluster has no TLSRoute v1: install the CRDs of Gateway API 1.5 or later";
         return Err((ConditionReason::UnsupportedProtocol, message.into()));
     }
+    if own == IngressProtocol::Tcp && objects.undefined.contains("TCPRoute") {
+        let message =
+            "the cluster has no TCPRoute v1: install the CRDs of Gateway API 1.6 or later";
+        return Err((ConditionReason::UnsupportedProtocol, message.into()));
+    }
     if port == TELEMETRY_PORT {
         return Err((
             ConditionReason::PortUnavailable,
             format!("port {port} serves metrics: use another one"),
         ));
     }
-    if own == IngressProtocol::Https && !gateway.tls["frontend"].is_null() {
-        return Err((
-            ConditionReason::UnsupportedValue,
-            "client certificates are not checked: remove tls.frontend".into(),
-        ));
-    }
     for other in
         gateway.listeners.iter().filter(|other| other.port == port && other.name != spec.name)
     {
         let (Ok(theirs), name) = (protocol(other), &other.name) else { continue };
-        if (own == IngressProtocol::Http) != (theirs == IngressProtocol::Http) {
+        if !own.shares_port_with(theirs) {
             return Err((
                 ConditionReason::ProtocolConflict,
                 format!("{name} uses {} on port {port}", other.protocol),
@@ -224,7 +258,7 @@ fn validate(
 }
 
 /// The contents of the Secret that a Gateway in the namespace `own` refers to.
-fn secret(
+pub(super) fn secret(
     objects: &IngressObjects,
     own: &str,
     to: &KubeReference,

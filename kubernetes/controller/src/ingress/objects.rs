@@ -4,8 +4,10 @@ use crate::kinds::{GATEWAY_API, GRPC_ROUTE, HTTP_ROUTE, SourceKind, gateway_kind
 use crate::object_key::ObjectKey;
 use crate::resources::object_status::{ObjectStatus, StatusCondition};
 use causeway_identity::PublicCertificate;
+use causeway_model::ingress::ACCOUNT_SUFFIX;
 use causeway_model::route::HostPattern;
 use k8s_openapi::ByteString;
+use k8s_openapi::api::core::v1::NodeAddress;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 use kube::ResourceExt;
 use kube::core::DynamicObject;
@@ -21,8 +23,14 @@ pub(super) const CONTROLLER_NAME: &str = "causeway.mesh/ingress";
 pub(super) const RULES: &str = "causeway.mesh/rules";
 pub(super) const GATEWAY_CLASS: SourceKind = gateway_kind("GatewayClass", "gatewayclasses");
 pub(super) const GATEWAY: SourceKind = gateway_kind("Gateway", "gateways");
-pub(super) static ROUTE_KINDS: [SourceKind; 3] =
-    [HTTP_ROUTE, GRPC_ROUTE, gateway_kind("TLSRoute", "tlsroutes")];
+pub(super) static ROUTE_KINDS: [SourceKind; 4] = [
+    HTTP_ROUTE,
+    GRPC_ROUTE,
+    gateway_kind("TLSRoute", "tlsroutes"),
+    gateway_kind("TCPRoute", "tcproutes"),
+];
+pub(super) const BACKEND_TLS_POLICY: SourceKind =
+    gateway_kind("BackendTLSPolicy", "backendtlspolicies");
 
 /// The field at `path`. It may be missing, but the API's schemas allow no malformed one.
 pub(super) fn field<T: DeserializeOwned + Default>(object: &DynamicObject, path: &str) -> T {
@@ -189,6 +197,7 @@ pub(super) struct ServiceObject {
     pub(super) cluster_ip: String,
     /// The IP addresses or host names at which clients reach it.
     pub(super) addresses: Vec<String>,
+    pub(super) is_node_port: bool,
 }
 
 impl ServiceObject {
@@ -205,6 +214,7 @@ impl ServiceObject {
             ports: field(object, "/spec/ports"),
             cluster_ip: field(object, "/spec/clusterIP"),
             addresses,
+            is_node_port: object.data["spec"]["type"] == "NodePort",
         }
     }
 }
@@ -213,18 +223,34 @@ pub(super) struct SliceObject {
     pub(super) service: String,
     pub(super) ports: Vec<NamedPort>,
     pub(super) ready: Vec<std::net::IpAddr>,
+    /// The nodes of those, if the Service belongs to a Gateway.
+    pub(super) nodes: Vec<String>,
 }
 
 impl SliceObject {
     pub(super) fn of(object: &DynamicObject) -> Self {
         let endpoints = object.data["endpoints"].as_array().into_iter().flatten();
         let ready = endpoints.filter(|endpoint| endpoint["conditions"]["ready"] != false);
+        let service = object.labels().get(crate::labels::SERVICE_NAME).cloned().unwrap_or_default();
+        let nodes = ready.clone().filter_map(|endpoint| endpoint["nodeName"].as_str());
         Self {
-            service: object.labels().get(crate::labels::SERVICE_NAME).cloned().unwrap_or_default(),
+            nodes: match service.ends_with(ACCOUNT_SUFFIX) {
+                true => nodes.map(str::to_owned).collect(),
+                false => Vec::new(),
+            },
+            service,
             ports: field(object, "/ports"),
             ready: ready
                 .filter_map(|endpoint| endpoint["addresses"][0].as_str()?.parse().ok())
                 .collect(),
         }
     }
+}
+
+/// The addresses at which clients outside the cluster reach a node.
+pub(super) fn node_addresses(node: &DynamicObject) -> Vec<String> {
+    let all: Vec<NodeAddress> = field(node, "/status/addresses");
+    let has_external = all.iter().any(|address| address.type_ == "ExternalIP");
+    let wanted = if has_external { "ExternalIP" } else { "InternalIP" };
+    all.into_iter().filter(|address| address.type_ == wanted).map(|one| one.address).collect()
 }

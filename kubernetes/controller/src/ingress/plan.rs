@@ -2,10 +2,11 @@
 
 use super::backends::BackendIndex;
 use super::cache::IngressObjects;
-use super::condition_reason::ConditionReason;
+use super::condition_reason::{ConditionReason, condition};
 use super::gateways::{PlannedGateway, PlannedGateways};
-use super::listeners::condition;
-use super::objects::{CONTROLLER_NAME, GATEWAY, GATEWAY_CLASS, ROUTE_KINDS, field};
+use super::objects::{
+    BACKEND_TLS_POLICY, CONTROLLER_NAME, GATEWAY, GATEWAY_CLASS, ROUTE_KINDS, field,
+};
 use super::route_index::RouteIndex;
 use super::workload::{IngressWorkload, workload_key};
 use crate::kinds::SourceKind;
@@ -66,6 +67,7 @@ impl IngressPlan {
         }
         plan.rejected.extend(index.rejected());
         let mut excess = complete(&mut gateways, index, backends, &objects.quotas);
+        plan.report_tls_policies(objects, backends, &gateways, index, now);
         for (key, gateway) in gateways {
             let excess = excess.remove(key);
             if let Some(message) = excess.clone() {
@@ -75,7 +77,7 @@ impl IngressPlan {
                     message,
                 });
             }
-            let status = gateway.status(objects, excess, now);
+            let status = gateway.status(objects, backends, excess, now);
             if status != gateway.object.status {
                 plan.patch(&GATEWAY, &gateway.object.metadata, &status);
             }
@@ -84,6 +86,31 @@ impl IngressPlan {
                 .extend(gateway.workload(objects).map(|workload| (key.clone(), Some(workload))));
         }
         plan
+    }
+
+    fn report_tls_policies(
+        &mut self,
+        objects: &IngressObjects,
+        backends: &BackendIndex<'_>,
+        gateways: &PlannedGateways<'_>,
+        index: &RouteIndex,
+        now: &str,
+    ) {
+        if objects.tls_policies.is_empty() {
+            return;
+        }
+        let mut users = BTreeMap::<_, Vec<_>>::new();
+        for (&key, gateway) in gateways {
+            let ingress = index.ingresses.get(&gateway.ingress);
+            for backend in ingress.iter().flat_map(|ingress| ingress.backends.keys()) {
+                users.entry(&backend.service).or_default().push(key);
+            }
+        }
+        for policy in objects.tls_policies.values() {
+            if let Some(status) = backends.tls_policies.new_status(policy, &users, now) {
+                self.patch(&BACKEND_TLS_POLICY, &policy.metadata, &status);
+            }
+        }
     }
 
     fn own_gateways<'a>(&mut self, objects: &'a IngressObjects) -> PlannedGateways<'a> {

@@ -2,11 +2,10 @@
 //! unless something has changed that all of them depend on.
 
 use super::assignment::{IngressAssignment, RouteChange, UseCounts};
-use super::backends::{BackendIndex, BackendKey};
+use super::backends::{BackendIndex, BackendKey, BackendPort};
 use super::cache::{IngressObjects, RouteId};
-use super::condition_reason::ConditionReason;
+use super::condition_reason::{ConditionReason, UnmetReason, condition};
 use super::gateways::PlannedGateways;
-use super::listeners::{UnmetReason, condition};
 use super::objects::{CONTROLLER_NAME, ROUTE_KINDS, RouteObject};
 use super::routes::{RouteInput, RouteTranslation};
 use crate::object_key::ObjectKey;
@@ -54,7 +53,7 @@ pub(super) struct RouteIndex {
     /// The routes whose status may be outdated.
     unreported: BTreeSet<RouteId>,
     /// The backends of all routes, as they were resolved.
-    ports: UseCounts<(BackendKey, Result<u16, String>)>,
+    ports: UseCounts<(BackendKey, Result<BackendPort, String>)>,
     inputs: Option<SharedInputs>,
 }
 

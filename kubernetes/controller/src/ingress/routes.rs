@@ -1,7 +1,8 @@
 //! Translates the routes of Gateways, and keeps the results until something in them changes.
 
-use super::backends::{BackendIndex, BackendKey};
+use super::backends::{BackendIndex, BackendKey, BackendPort};
 use super::cache::IngressObjects;
+use super::condition_reason::{ConditionReason, UnmetReason, condition};
 use super::objects::{RULES, RouteObject};
 use super::refusal::{FAULT, GatewayOwnership, refusal};
 use crate::kinds::SourceKind;
@@ -22,11 +23,12 @@ use std::error::Error;
 use std::sync::Arc;
 
 /// The fields that [`RULES`] may set. None of them names a backend, which would need a grant.
-const EXTENSIONS: [&str; 10] = [
+const EXTENSIONS: [&str; 11] = [
     "adaptiveConcurrency",
     "circuitBreaker",
     FAULT,
     "hedge",
+    "maxBodyBytes",
     "outlierDetection",
     "rateLimit",
     "retry",
@@ -58,7 +60,7 @@ pub(super) struct RouteTranslation {
     pub(super) resolved_refs: StatusCondition,
     pub(super) attachments: RouteAttachments,
     /// Each with the result of [`BackendIndex::mesh_port`].
-    pub(super) backends: Vec<(BackendKey, Result<u16, String>)>,
+    pub(super) backends: Vec<(BackendKey, Result<BackendPort, String>)>,
     uid: Option<String>,
     source: Arc<str>,
     grants_version: u64,
@@ -80,7 +82,7 @@ impl RouteInput<'_> {
             let key = BackendKey { is_import: to.kind != "Service", service, port };
             let found = self.backends.mesh_port(&key);
             backends.borrow_mut().push((key, found.clone()));
-            found
+            found.map(|port| port.number)
         };
         let ObjectKey { namespace, name } = self.key;
         let source = self.kind;
@@ -98,6 +100,7 @@ impl RouteInput<'_> {
             spec["rules"] = json!([{}]);
         }
         let resolved = resolver.resolve(&spec).ok()?;
+        let backends = backends.take();
         let (entries, error) =
             match self.rules(resolved.spec, &spec).and_then(|rules| self.entries(&rules)) {
                 Ok(entries) => (entries, None),
@@ -115,14 +118,33 @@ impl RouteInput<'_> {
                 Some(problem) => {
                     StatusCondition::unmet("ResolvedRefs", &problem.reason, &problem.message)
                 }
-                None => StatusCondition::met("ResolvedRefs", "ResolvedRefs"),
+                None => condition("ResolvedRefs", self.missing_tls(&backends).as_ref()),
             },
-            backends: backends.take(),
+            backends,
             uid: self.route.metadata.uid.clone(),
             source: self.route.source.clone(),
             grants_version: self.objects.grants_version,
             attachments: self.attachments,
         })
+    }
+
+    /// Reports a backend that would get requests without the TLS that it expects.
+    fn missing_tls(
+        &self,
+        backends: &[(BackendKey, Result<BackendPort, String>)],
+    ) -> Option<UnmetReason> {
+        if !["HTTPRoute", "GRPCRoute"].contains(&self.kind.kind) {
+            return None;
+        }
+        let lacks_policy = |port: &BackendPort| port.lacks_tls_policy;
+        let (key, _) = backends.iter().find(|(_, port)| port.as_ref().is_ok_and(lacks_policy))?;
+        let ObjectKey { namespace, name } = &key.service;
+        let message = format!(
+            "port {} of {namespace}/{name} has an appProtocol with TLS, but gets plain requests: \
+             create a BackendTLSPolicy for it",
+            key.port
+        );
+        Some((ConditionReason::UnsupportedProtocol, message))
     }
 
     fn ownership(&self) -> GatewayOwnership {
@@ -166,7 +188,7 @@ impl RouteInput<'_> {
                 "parentRefs": [{ "name": ingress }], "hostnames": hostnames, "rules": spec["rules"]
             }))?;
             check_route(&route).pop().map_or(Ok(()), Err)?;
-            // the format of 0.2.0 lacks `clusterset`
+            // the format of 0.2.0 lacks `clusterset` and `maxBodyBytes`
             let earlier: Route = serde_json::from_value(format::in_version(4, || json!(route)))?;
             let entry = IngressEntry::Route(RouteEntry {
                 name: format!("{}-{protocol}.{namespace}", label(name)).parse()?,

@@ -239,3 +239,47 @@ fn a_namespace_that_fills_a_shared_gateway_does_not_block_the_routes_of_another(
     assert!(plan.rejected.iter().all(|one| &*one.key.namespace == "shop"));
     assert!(plan.rejected.first().unwrap().message.contains("exceeds its share"));
 }
+
+#[test]
+fn a_backend_that_needs_tls_never_gets_plaintext() {
+    let mut world = GatewayWorld::new();
+    world.0.declared = Some(Default::default());
+    let port = json!({ "port": 80, "appProtocol": "https" });
+    world.set("Service", "shop", "", &json!({ "clusterIP": "10.0.0.1", "ports": [port] }));
+    world.set_route(&json!({}), &["shop"]);
+    world.expect("a.shop", "UnsupportedProtocol");
+    let missing = json!([{ "group": "", "kind": "ConfigMap", "name": "missing" }]);
+    for (validation, expected) in [
+        (json!({ "hostname": "a.test", "wellKnownCACertificates": "System" }), "system"),
+        (json!({ "hostname": "a.test", "caCertificateRefs": missing }), "invalid"),
+    ] {
+        let targets = json!([{ "group": "", "kind": "Service", "name": "a" }]);
+        let spec = json!({ "targetRefs": targets, "validation": validation });
+        world.set("BackendTLSPolicy", "shop", "", &spec);
+        world.expect("a.shop", "ResolvedRefs");
+        let entry = &world.1.ingresses["a-causeway.shop"].entries["backend a.shop:80"];
+        assert!(entry.contains(expected), "{entry}");
+    }
+}
+
+#[test]
+fn a_gateway_with_node_ports_has_the_addresses_of_its_nodes() {
+    let mut world = GatewayWorld::new();
+    world.deploy();
+    let spec = json!({ "type": "NodePort", "clusterIPs": ["10.0.0.2"], "ports": [{ "port": 80 }] });
+    world.add("Service", "a-causeway", json!({ "spec": spec }));
+    let labels = json!({ crate::labels::SERVICE_NAME: "a-causeway" });
+    let slice = json!({
+        "metadata": { "name": "a", "namespace": "shop", "labels": labels },
+        "endpoints": [{ "addresses": ["10.1.0.1"], "nodeName": "one" }],
+    });
+    let addresses = json!([{ "type": "InternalIP", "address": "192.0.2.1" }]);
+    let node = json!({ "metadata": { "name": "one" }, "status": { "addresses": addresses } });
+    for (kind, object) in [("EndpointSlice", slice), ("Node", node)] {
+        world.0.apply(kind, Ok(Event::Apply(serde_json::from_value(object).unwrap())));
+    }
+    assert!(world.gateway_status().contains("10.0.0.2"));
+    world.0.quotas.defaults = causeway_model::Defaults::V0_3;
+    let status = world.gateway_status();
+    assert!(status.contains("192.0.2.1") && !status.contains("10.0.0.2"), "{status}");
+}

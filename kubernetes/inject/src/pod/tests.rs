@@ -149,6 +149,22 @@ fn on_openshift_the_sidecar_has_a_user_of_the_namespace() {
 }
 
 #[test]
+fn probes_may_come_from_the_node_also_on_openshift_and_beside_configured_sources() {
+    let metadata = json!({ "annotations": { "openshift.io/sa.scc.uid-range": "5000/1000" } });
+    let namespaces = [("okd".to_owned(), crate::NamespaceSettings::read(&metadata))].into();
+    let settings = InjectionSettings { namespaces, ..InjectionSettings::default() };
+    for (namespace, is_openshift) in [("okd", true), ("shop", false)] {
+        let mut pod = pod(&json!({ "containers": [probed(80)] }));
+        let config = "probe-from = ['169.254.0.0/16']";
+        pod["metadata"] = json!({ "annotations": { "causeway.mesh/config": config } });
+        inject_pod(&mut pod, namespace, &settings).unwrap().unwrap();
+        let sources = ["gateway", "$(HOST_IP)", "169.254.0.0/16", "gateway+1"];
+        let has = |source| args_of(&pod, 1).contains(&format!("\"--probe-from={source}\""));
+        assert_eq!(sources.map(has), [true, true, true, is_openshift], "{pod}");
+    }
+}
+
+#[test]
 fn a_sidecar_gets_only_the_flags_that_its_installation_supports() {
     for (platform, expected) in [
         (GatewayPlatform::Chart, [true, true, false]),

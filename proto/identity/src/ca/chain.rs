@@ -2,8 +2,9 @@
 //! handshakes.
 
 use crate::cert::CertInfo;
-use crate::{IdentityError, MAX_CHAIN_LEN, timestamp};
+use crate::{IdentityError, MAX_CHAIN_LEN, timestamp, tls};
 use causeway_model::TrustDomain;
+use std::collections::HashSet;
 use std::time::SystemTime;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::{GeneralName, GeneralSubtree};
@@ -129,33 +130,11 @@ impl<'a> ChainCert<'a> {
                 "it was issued by \"{by}\", but the next certificate is {next}; {order}"
             )));
         }
-        self.cert.verify_signature(Some(issuer.cert.public_key())).map_err(|_| {
-            self.error(format!(
+        if !has_signature_of(&self.cert, &issuer.cert) {
+            return Err(self.error(format!(
                 "it was not signed by the key of {}, although the issuer name matches",
                 issuer.label
-            ))
-        })
-    }
-
-    /// Checks that rcgen can reproduce the subject, which becomes the issuer name of every SVID.
-    fn check_subject(&self) -> Result<(), IdentityError> {
-        let mut seen = Vec::new();
-        for part in self.cert.subject().iter() {
-            let mut attributes = part.iter();
-            let (Some(attribute), None) = (attributes.next(), attributes.next()) else {
-                return Err(self.error("its subject has an empty or multi-valued RDN"));
-            };
-            if seen.contains(&attribute.attr_type()) {
-                let name = self.cert.subject();
-                return Err(self.error(format!(
-                    "its subject \"{name}\" repeats an attribute type; reissue it with a subject \
-                     such as \"O=Example, CN=Causeway CA\""
-                )));
-            }
-            seen.push(attribute.attr_type());
-        }
-        if seen.is_empty() {
-            return Err(self.error("its subject is empty"));
+            )));
         }
         Ok(())
     }
@@ -189,7 +168,9 @@ pub(super) fn check(
         }
     }
     let signer = links.first().ok_or_else(|| chain_error("the chain is empty".into()))?;
-    signer.check_subject()?;
+    if signer.cert.subject().iter().next().is_none() {
+        return Err(signer.error("its subject is empty"));
+    }
     if signer.facts.spki != public_key {
         return Err(match links.iter().find(|link| link.facts.spki == public_key) {
             Some(other) => chain_error(format!(
@@ -262,8 +243,26 @@ pub(super) fn is_issued_by(der: &[u8], issuer: &[u8]) -> bool {
     let [Ok((_, cert)), Ok((_, issuer))] = [der, issuer].map(X509Certificate::from_der) else {
         return false;
     };
-    cert.issuer().as_raw() == issuer.subject().as_raw()
-        && cert.verify_signature(Some(issuer.public_key())).is_ok()
+    cert.issuer().as_raw() == issuer.subject().as_raw() && has_signature_of(&cert, &issuer)
+}
+
+/// x509-parser lacks some algorithms that peers accept, and also has weak ones. Those are reported
+/// by the test of the chain, which says more than that the issuer is missing.
+fn has_signature_of(cert: &X509Certificate<'_>, issuer: &X509Certificate<'_>) -> bool {
+    let key = &issuer.public_key().subject_public_key.data;
+    let message = cert.tbs_certificate.as_ref();
+    let mut algorithms = tls::provider().signature_verification_algorithms.all.iter();
+    cert.verify_signature(Some(issuer.public_key())).is_ok()
+        || algorithms
+            .any(|one| one.verify_signature(key, message, &cert.signature_value.data).is_ok())
+}
+
+/// Whether the subject of `der` has an attribute type twice, or an RDN with several attributes.
+pub(super) fn has_complex_subject(der: &[u8]) -> bool {
+    let Ok((_, cert)) = X509Certificate::from_der(der) else { return false };
+    let types: HashSet<_> = cert.subject().iter_attributes().map(|one| one.attr_type()).collect();
+    let attributes = cert.subject().iter_attributes().count();
+    types.len() != attributes || cert.subject().iter().count() != attributes
 }
 
 /// The subject of a certificate, for messages.

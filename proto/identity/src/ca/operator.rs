@@ -74,7 +74,8 @@ impl OperatorCa {
             last = issuers.min_by_key(|der| !is_issued_by(der, der)).ok_or_else(|| {
                 chain_error(format!(
                     "the issuer of \"{}\" is missing; provide all certificates up to the \
-                     self-signed root",
+                     self-signed root. If it is there, sign with another algorithm: RSA-PSS needs \
+                     a salt as long as its digest",
                     subject(last)
                 ))
             })?;

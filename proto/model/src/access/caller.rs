@@ -33,7 +33,8 @@ struct CallerMatchFields {
     namespace: Option<NamePattern>,
     /// The caller's service account; may contain one * wildcard.
     service_account: Option<AccountPattern>,
-    /// A network of callers without a sidecar; excludes the other fields.
+    /// A network of callers without a sidecar. With other fields, which cannot include spiffeId, a
+    /// network of the clients of the ingress that those fields name.
     #[serde(skip_serializing_if = "Option::is_none")]
     cidr: Option<IpNetwork>,
 }
@@ -51,15 +52,11 @@ struct StoredCaller {
 }
 
 impl CallerMatchFields {
-    fn of_network(network: IpNetwork) -> Self {
-        Self { cidr: Some(network), ..Self::default() }
-    }
-
     /// The fields in positional formats, and as earlier releases see them.
     fn stored(&self) -> Self {
         let Some(network) = self.cidr else { return self.clone() };
         let pattern = SpiffePattern { id: network.to_id(), below: false };
-        Self { spiffe_id: Some(pattern), ..Self::default() }
+        Self { spiffe_id: Some(pattern), cidr: None, ..self.clone() }
     }
 }
 
@@ -112,7 +109,13 @@ impl CallerMatch {
         self.0.cluster_selector.as_ref()
     }
 
-    /// The network of unauthenticated callers. If it is set, no other field is.
+    /// Whether any field is about the caller's identity.
+    pub fn has_identity(&self) -> bool {
+        self.0 != CallerMatchFields { cidr: self.0.cidr, ..CallerMatchFields::default() }
+    }
+
+    /// The network of unauthenticated callers or, [with an identity](Self::has_identity), of the
+    /// clients of that ingress.
     pub fn cidr(&self) -> Option<IpNetwork> {
         self.0.cidr
     }
@@ -153,14 +156,16 @@ impl TryFrom<CallerMatchFields> for CallerMatch {
             return Err(ParseError::new("caller", "{}", rule));
         }
         if let Some(network) = fields.cidr
-            && fields != CallerMatchFields::of_network(network)
+            && fields.spiffe_id.is_some()
         {
-            let rule = "it matches callers without an identity, so it cannot be combined with \
-                other fields: make it a separate item of `from`";
+            let rule = "it cannot be combined with spiffeId: name the ingress by namespace and \
+                serviceAccount, or make it a separate item of `from`";
             return Err(ParseError::new("cidr", &network.to_string(), rule));
         }
         let stored = fields.spiffe_id.as_ref().and_then(|one| IpNetwork::from_id(&one.id));
-        let network = stored.map(CallerMatchFields::of_network);
+        let with_network =
+            |network| CallerMatchFields { spiffe_id: None, cidr: Some(network), ..fields.clone() };
+        let network = stored.map(with_network);
         Ok(Self(network.filter(|network| network.stored() == fields).unwrap_or(fields)))
     }
 }

@@ -1,11 +1,14 @@
 //! HTTP path normalization and path patterns.
 //!
 //! Different spellings can name the same resource (`/a/../admin`, `/%61dmin`, `//admin`), which
-//! would bypass a plain string comparison. [`RequestPath::parse`] normalizes a path once, rules
-//! match the result, *and that result must be forwarded*: the application could interpret the
-//! original differently than the rules did.
+//! would bypass a plain string comparison. So rules match the normal form of a path. The original
+//! may only be forwarded if the rules treat all its [`PathReadings`] alike.
 //!
 //! Where applications disagree, deny rules use [`PathPattern::matches_leniently`].
+
+mod readings;
+
+pub use readings::PathReadings;
 
 use super::checked_text;
 use crate::text::text_form;
@@ -37,6 +40,12 @@ pub enum RequestPathError {
     /// Some applications read it as a path that a route protects with external authorization.
     #[error("the path is another spelling of one that needs authorization")]
     ResemblesProtected,
+    /// It has a NUL or a `%u` escape, or too many of the things that applications disagree on.
+    #[error("applications read the path in too many ways")]
+    Unreadable,
+    /// One of its readings would be refused, or would need another authorization.
+    #[error("applications read the path in several ways, which the rules treat differently")]
+    Ambiguous,
 }
 
 impl RequestPathError {
@@ -136,16 +145,25 @@ fn normalize_segment(raw: &str) -> Result<String, RequestPathError> {
             return Err(RequestPathError::Overlong);
         }
         before = byte;
-        if is_unreserved(byte) || (!encoded && b"!$&'()*+,;=:@".contains(&byte)) {
+        if is_unreserved(byte) || (!encoded && is_delimiter(byte)) {
             segment.push(char::from(byte));
         } else {
-            segment.push('%');
-            for digit in [byte >> 4, byte & 15] {
-                segment.push(char::from(b"0123456789ABCDEF"[usize::from(digit)]));
-            }
+            push_escape(&mut segment, byte);
         }
     }
     Ok(segment)
+}
+
+/// Whether `b` may stand in a segment, but means something else if it is encoded.
+fn is_delimiter(b: u8) -> bool {
+    b"!$&'()*+,;=:@".contains(&b)
+}
+
+fn push_escape(text: &mut String, byte: u8) {
+    text.push('%');
+    for digit in [byte >> 4, byte & 15] {
+        text.push(char::from(b"0123456789ABCDEF"[usize::from(digit)]));
+    }
 }
 
 /// Decodes the first two hexadecimal digits of `digits`.

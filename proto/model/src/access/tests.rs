@@ -141,7 +141,6 @@ fn empty_or_oversized_values_are_refused() {
         (json!({ "action": "allow", "from": [{ "cidr": "10.0.0.1" }] }), "ADDRESS/LENGTH"),
         (json!({ "action": "allow", "from": [{ "cidr": "10.0.0.1/8" }] }), "bits set beyond"),
         (json!({ "action": "deny", "from": [{ "cidr": "::ffff:0:0/96" }] }), "write it as IPv4"),
-        (json!({ "action": "deny", "from": [{ "cidr": "::/0", "cluster": "a" }] }), "separate"),
         (json!({ "action": "allow", "to": [{}] }), "it is empty: set ports"),
         (json!({ "action": "allow", "to": [{ "ports": [] }] }), "omit it"),
         (json!({ "action": "allow", "when": {} }), "they are empty"),

@@ -69,7 +69,7 @@ pub struct AuthBackend {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub struct HttpAuth {
-    /// A prefix for the request's path.
+    /// A prefix for the request's path, or the whole path if it gets x-forwarded-uri.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub path: Option<AbsolutePath>,
     /// The headers that it gets besides host and authorization.

@@ -50,7 +50,8 @@ struct PathModifierDoc {
     /// The type, matching the field that is set. Optional.
     #[serde(skip_serializing_if = "Option::is_none")]
     r#type: Option<PathModifierType>,
-    /// Replaces the whole path.
+    /// Replaces the whole path. $1 to $9 stand for the groups of a regular expression that the
+    /// path has matched.
     #[serde(skip_serializing_if = "Option::is_none")]
     replace_full_path: Option<AbsolutePath>,
     /// Replaces the matched prefix.

@@ -65,6 +65,10 @@ pub struct RouteRule {
     #[serde(skip_serializing_if = "Since::<5>::omit")]
     #[schemars(extend("default" = false))]
     pub tcp_overflow: bool,
+    /// Requests with a larger body get 413.
+    #[serde(skip_serializing_if = "Since::<5>::omit")]
+    #[schemars(title = "bytes")]
+    pub max_body_bytes: Option<u64>,
 }
 
 checked!(RouteRule);

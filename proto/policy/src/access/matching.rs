@@ -4,8 +4,8 @@ use super::tristate::Tristate;
 use super::{Caller, Claims, Operation};
 use causeway_model::{
     AccessAction, AccessConditions, AccessHostPattern, AccessRule, CallerMatch, ClusterName,
-    ClusterSelection, ClusterSelector, MethodName, NamePattern, OperationMatch, PolicyName,
-    SpiffeRole, ValuePattern,
+    ClusterSelection, ClusterSelector, MethodName, NamePattern, OperationMatch, PathPattern,
+    PathReadings, PolicyName, RequestPath, SpiffeRole, ValuePattern,
 };
 use http::{HeaderMap, Method};
 use std::net::IpAddr;
@@ -78,6 +78,7 @@ fn any_of<T>(entries: Option<&[T]>, holds: impl Fn(&T) -> Tristate) -> Tristate 
 fn match_unauthenticated(rule: &AccessRule, ip: IpAddr) -> bool {
     let denies = rule.action == AccessAction::Deny;
     let is_match = |entry: &CallerMatch| match entry.cidr() {
+        Some(_) if entry.has_identity() && !denies => false,
         Some(cidr) if ip.is_unspecified() => denies || cidr.is_everything() && cidr.contains(ip),
         Some(cidr) => cidr.contains(ip),
         None => denies,
@@ -115,15 +116,42 @@ fn match_caller(
     let named = |pattern: Option<&NamePattern>, name: Option<&str>| {
         pattern.is_none_or(|pattern| name.is_some_and(|name| pattern.matches(name)))
     };
-    let certain = entry.cidr().is_none()
-        && entry.spiffe_id().is_none_or(|id| id.matches(&caller.id))
+    let certain = entry.spiffe_id().is_none_or(|id| id.matches(&caller.id))
         && named(entry.namespace(), namespace);
     let account = match (entry.service_account(), account) {
         (None, _) => Tristate::Yes,
         (Some(_), None) => Tristate::No,
         (Some(pattern), Some(label)) => pattern.matches(label).map_or(Tristate::Maybe, Into::into),
     };
-    match_cluster(entry, action, (caller, cluster)).min(account).min(certain.into())
+    let client = match_client(entry, action, caller);
+    match_cluster(entry, action, (caller, cluster)).min(account).min(client).min(certain.into())
+}
+
+/// Matches the network of `entry` with the client for which an authenticated `caller` calls.
+fn match_client(entry: &CallerMatch, action: AccessAction, caller: &Caller) -> Tristate {
+    let Some(network) = entry.cidr() else { return Tristate::Yes };
+    match (caller.client, entry.has_identity()) {
+        (Some(client), true) => network.contains(client.ip).into(),
+        // an ingress of an earlier release does not name its clients
+        (None, true) => Tristate::Maybe,
+        (Some(client), false) => {
+            (action == AccessAction::Deny && client.is_denied_by(network)).into()
+        }
+        (None, false) => Tristate::No,
+    }
+}
+
+fn match_path(pattern: &PathPattern, path: &RequestPath) -> Tristate {
+    Tristate::of(pattern.matches(path), || pattern.matches_leniently(path))
+}
+
+/// Whether a pattern of `entry` does not match all `readings` alike.
+pub(super) fn distinguishes(entry: &OperationMatch, readings: &PathReadings) -> bool {
+    let methods = entry.grpc().unwrap_or_default().iter().map(|method| method.paths());
+    entry.paths().unwrap_or_default().iter().chain(methods).any(|pattern| {
+        let normal = match_path(pattern, readings.normal());
+        readings.iter().any(|reading| match_path(pattern, reading) != normal)
+    })
 }
 
 /// Matches the fields of `entry` that are about the caller's cluster.
@@ -157,8 +185,10 @@ fn match_operation(entry: &OperationMatch, operation: &Operation<'_>) -> Tristat
     let host =
         || entry.hosts().map_or(Tristate::Yes, |patterns| match_hosts(patterns, &request.hosts()));
     let method = || any_of(entry.methods(), |name| match_method(name, request.method));
-    let place = |paths: &causeway_model::PathPattern| match request.path() {
-        Some(path) => Tristate::of(paths.matches(path), || paths.matches_leniently(path)),
+    let place = |paths: &PathPattern| match request.readings() {
+        Some(readings) => Tristate::of(readings.iter().all(|path| paths.matches(path)), || {
+            readings.iter().any(|path| paths.matches_leniently(path))
+        }),
         None if request.is_path_unknown() => Tristate::Maybe,
         None => Tristate::No,
     };

@@ -1,7 +1,7 @@
 //! The operations that access policies evaluate.
 
 use super::{Claims, PendingHeaders};
-use causeway_model::{PolicyName, PortKey, RequestPath, RequestPathError};
+use causeway_model::{Defaults, PathReadings, PolicyName, PortKey, RequestPath, RequestPathError};
 use http::header::HOST;
 use http::uri::Authority;
 use http::{HeaderMap, Method, Uri};
@@ -52,8 +52,9 @@ impl Operation<'_> {
 /// The form of a request target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum TargetForm {
-    Path(RequestPath),
-    /// A path that applications interpret differently.
+    /// The readings of its normal form.
+    Path(PathReadings),
+    /// A path that could be any other.
     Ambiguous(RequestPathError),
     /// `OPTIONS *`: the server itself (RFC 9112 section 3.2.4).
     Server,
@@ -73,14 +74,15 @@ pub struct AccessRequest<'a> {
     /// The policies that trust the token's issuer. `None` means all.
     trusting_policies: Option<&'a [PolicyName]>,
     pub(super) pending: Option<&'a PendingHeaders<'a>>,
+    defaults: Defaults,
 }
 
 impl<'a> AccessRequest<'a> {
     /// Creates a request from its head. `claims` come from a verified token, and are empty without
     /// one.
     ///
-    /// If the rules [match on paths](super::AccessRules::reads_paths), forward the request with
-    /// [`AccessRequest::path`], so that the application sees the same path as the rules.
+    /// If the rules [distinguish](super::AccessRules::distinguishes) the readings of its path,
+    /// forward the request with [`AccessRequest::path`].
     pub fn new(
         method: &'a Method,
         target: &'a Uri,
@@ -95,7 +97,15 @@ impl<'a> AccessRequest<'a> {
             claims,
             trusting_policies: None,
             pending: None,
+            defaults: Defaults::default(),
         }
+    }
+
+    /// Sets the cluster's defaults. Before 0.3, a path with several readings could be any path.
+    #[must_use]
+    pub fn with_defaults(mut self, defaults: Defaults) -> Self {
+        self.defaults = defaults;
+        self
     }
 
     /// Restricts the claims to the policies that [trust](causeway_model::AccessPolicy::issuers) the
@@ -127,12 +137,20 @@ impl<'a> AccessRequest<'a> {
         self.target_form.get_or_init(|| match self.target.path() {
             "*" if self.method == Method::OPTIONS => TargetForm::Server,
             "" if self.method == Method::CONNECT => TargetForm::Tunnel,
-            path => RequestPath::parse(path).map_or_else(TargetForm::Ambiguous, TargetForm::Path),
+            path => match self.defaults {
+                Defaults::V0_2 => RequestPath::parse(path).map(PathReadings::from),
+                Defaults::V0_3 => PathReadings::of_normal_form(path),
+            }
+            .map_or_else(TargetForm::Ambiguous, TargetForm::Path),
         })
     }
 
     /// The normalized path. `None` for `OPTIONS *`, tunnels, and paths that cannot be normalized.
     pub fn path(&self) -> Option<&RequestPath> {
+        self.readings().map(PathReadings::normal)
+    }
+
+    pub(super) fn readings(&self) -> Option<&PathReadings> {
         match self.target_form() {
             TargetForm::Path(path) => Some(path),
             TargetForm::Ambiguous(_) | TargetForm::Server | TargetForm::Tunnel => None,

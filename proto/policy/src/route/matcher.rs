@@ -5,7 +5,7 @@ use super::request::{MatchInput, has_header, is_grpc};
 use causeway_model::RequestPath;
 use causeway_model::route::{GrpcMethodMatch, MethodMatch, PathMatch, Pattern, RouteMatch};
 use http::{HeaderName, Method};
-use regex::bytes::Regex;
+use regex::bytes::{Captures, Regex};
 
 /// A compiled route match.
 #[derive(Clone, Debug)]
@@ -123,8 +123,15 @@ impl RequestMatcher {
         }
     }
 
-    pub(super) fn matches(&self, request: &MatchInput<'_>) -> bool {
-        self.path.matches(request.parts.uri.path()) && self.matches_apart_from_path(request)
+    /// Whether it matches `request`, if that had `path`.
+    pub(super) fn matches(&self, request: &MatchInput<'_>, path: &str) -> bool {
+        self.path.matches(path) && self.matches_apart_from_path(request)
+    }
+
+    /// The groups of its regular expression in `path`.
+    pub(super) fn captures<'p>(&self, path: &'p str) -> Option<Captures<'p>> {
+        let PathMatcher::Pattern(pattern) = &self.path else { return None };
+        pattern.captures(path.as_bytes())
     }
 
     /// Whether it matches only if `path` is read as the most lenient application would.

@@ -1,5 +1,6 @@
 //! Builds redirect responses.
 
+use super::matcher::RequestMatcher;
 use super::request::host;
 use super::rewrite::{RewriteError, rewrite_path, with_query};
 use causeway_model::route::{self, RedirectScheme};
@@ -15,12 +16,11 @@ pub struct RedirectResponse {
     pub location: HeaderValue,
 }
 
-/// Builds the redirect for a request. `prefix` is the length of the matched path prefix. Unset
-/// fields are taken from the request.
+/// Builds the redirect for a request that `matcher` has matched. Unset fields are taken from it.
 pub(super) fn redirect(
     to: &route::RequestRedirect,
     parts: &Parts,
-    prefix: usize,
+    matcher: &RequestMatcher,
 ) -> Result<RedirectResponse, RewriteError> {
     let scheme = match to.scheme {
         Some(RedirectScheme::Http) => "http",
@@ -38,14 +38,14 @@ pub(super) fn redirect(
     let default_port = if scheme == "https" { "443" } else { "80" };
     let port =
         port.filter(|port| port != default_port).map(|port| format!(":{port}")).unwrap_or_default();
-    let path = to.path.as_ref().map_or_else(
-        || parts.uri.path().to_owned(),
-        |change| rewrite_path(change, parts.uri.path(), prefix),
-    );
+    let path = match &to.path {
+        Some(change) => rewrite_path(change, parts.uri.path(), matcher)?,
+        None => parts.uri.path().to_owned(),
+    };
     let location = format!("{scheme}://{host}{port}{}", with_query(path, &parts.uri));
     let status = StatusCode::from_u16(to.status_code.into());
     match (status, HeaderValue::from_str(&location)) {
         (Ok(status), Ok(location)) if !host.is_empty() => Ok(RedirectResponse { status, location }),
-        _ => Err(RewriteError { uri: location }),
+        _ => Err(RewriteError::Invalid(location)),
     }
 }

@@ -1,30 +1,37 @@
 //! Applies header modifiers and URL rewrites.
 
 use super::compiler::RouteCompiler;
-use causeway_model::ReasonCode;
+use super::matcher::RequestMatcher;
 use causeway_model::route::{
     Filters, HeaderEntry as Written, HeaderModifier, PathModifier, UrlRewrite,
 };
+use causeway_model::{PathReadings, ReasonCode};
 use http::header::HOST;
 use http::uri::{Authority, PathAndQuery};
 use http::{HeaderMap, HeaderName, HeaderValue, Uri, request, response};
+use regex::bytes::Captures;
 
-/// A rewrite or redirect produced an invalid URI. The request must not be forwarded with the
-/// original one.
+/// Why a rewrite or redirect has no result. The request must not be forwarded as it is.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "the route rewrites the request to the invalid URI {uri:?}; check urlRewrite or \
-     requestRedirect in the route"
-)]
-pub struct RewriteError {
-    /// The invalid URI.
-    pub uri: String,
+pub enum RewriteError {
+    /// The result is not a URI.
+    #[error(
+        "the route rewrites the request to the invalid URI {0:?}; check urlRewrite or \
+         requestRedirect in the route"
+    )]
+    Invalid(String),
+    /// A captured part of the path would lead out of the directory that the route names.
+    #[error("the rewritten path would have a dot segment")]
+    Traversal,
 }
 
 impl RewriteError {
     /// A stable reason code for logs, metrics and responses.
     pub fn reason(&self) -> ReasonCode {
-        ReasonCode::RewriteFailed
+        match self {
+            Self::Invalid(_) => ReasonCode::RewriteFailed,
+            Self::Traversal => ReasonCode::BadPath,
+        }
     }
 }
 
@@ -50,14 +57,14 @@ impl MessageEdits {
         Self { request, response, rewrite: filters.rewrite.clone() }
     }
 
-    /// Modifies a request. `prefix` is the length of the matched path prefix.
+    /// Modifies a request that `matcher` has matched.
     pub(super) fn request(
         &self,
         parts: &mut request::Parts,
-        prefix: usize,
+        matcher: &RequestMatcher,
     ) -> Result<(), RewriteError> {
         if let Some(rewrite) = &self.rewrite {
-            rewrite_uri(rewrite, parts, prefix)?;
+            rewrite_uri(rewrite, parts, matcher)?;
         }
         self.request.apply(&mut parts.headers);
         Ok(())
@@ -106,18 +113,46 @@ impl HeaderEdits {
     }
 }
 
-/// Applies `change` to `path`. `prefix` is the length of the matched prefix.
-pub(super) fn rewrite_path(change: &PathModifier, path: &str, prefix: usize) -> String {
+/// Applies `change` to the `path` that `matcher` has matched.
+pub(super) fn rewrite_path(
+    change: &PathModifier,
+    path: &str,
+    matcher: &RequestMatcher,
+) -> Result<String, RewriteError> {
     match change {
-        PathModifier::Full(full) => full.as_str().to_owned(),
+        PathModifier::Full(full) if full.as_str().contains('$') => match matcher.captures(path) {
+            Some(groups) => expand(full.as_str(), &groups),
+            None => Ok(full.to_string()),
+        },
+        PathModifier::Full(full) => Ok(full.to_string()),
         PathModifier::PrefixMatch(new) => {
-            let joined = format!(
-                "{}{}",
-                new.as_str().trim_end_matches('/'),
-                path.get(prefix..).unwrap_or_default()
-            );
-            if joined.is_empty() { "/".to_owned() } else { joined }
+            let rest = path.get(matcher.prefix_len()..).unwrap_or_default();
+            let joined = format!("{}{rest}", new.as_str().trim_end_matches('/'));
+            Ok(if joined.is_empty() { "/".to_owned() } else { joined })
         }
+    }
+}
+
+/// Replaces `$1` to `$9` in `template`, where the expression has such a group.
+fn expand(template: &str, groups: &Captures<'_>) -> Result<String, RewriteError> {
+    let mut pieces = template.split('$');
+    let mut path = pieces.next().unwrap_or_default().to_owned();
+    for piece in pieces {
+        let number = piece.get(..1).and_then(|digit| digit.parse::<usize>().ok());
+        match number.filter(|number| (1..groups.len()).contains(number)) {
+            Some(number) => {
+                let text = groups.get(number).map_or(&[][..], |group| group.as_bytes());
+                path.push_str(&String::from_utf8_lossy(text));
+                path.push_str(&piece[1..]);
+            }
+            None => path.extend(["$", piece]),
+        }
+    }
+    // `/$1` with a group that starts with a slash
+    let path = format!("/{}", path.trim_start_matches('/'));
+    match PathReadings::of(&path) {
+        Ok(readings) if !readings.has_traversal() => Ok(path),
+        _ => Err(RewriteError::Traversal),
     }
 }
 
@@ -132,19 +167,19 @@ pub(super) fn with_query(path: String, uri: &Uri) -> String {
 fn rewrite_uri(
     rewrite: &UrlRewrite,
     parts: &mut request::Parts,
-    prefix: usize,
+    matcher: &RequestMatcher,
 ) -> Result<(), RewriteError> {
     let mut uri = parts.uri.clone().into_parts();
     // CONNECT has no path
     if let Some(change) = rewrite.path.as_ref()
         && uri.path_and_query.is_some()
     {
-        let path = with_query(rewrite_path(change, parts.uri.path(), prefix), &parts.uri);
+        let path = with_query(rewrite_path(change, parts.uri.path(), matcher)?, &parts.uri);
         uri.path_and_query =
-            Some(PathAndQuery::try_from(path.as_str()).map_err(|_| RewriteError { uri: path })?);
+            Some(PathAndQuery::try_from(path.as_str()).map_err(|_| RewriteError::Invalid(path))?);
     }
     if let Some(host) = &rewrite.hostname {
-        let wrong = || RewriteError { uri: host.to_string() };
+        let wrong = || RewriteError::Invalid(host.to_string());
         if uri.authority.is_some() {
             uri.authority = Some(Authority::try_from(host.as_str()).map_err(|_| wrong())?);
         }
@@ -152,6 +187,6 @@ fn rewrite_uri(
             parts.headers.insert(HOST, HeaderValue::from_str(host.as_str()).map_err(|_| wrong())?);
         }
     }
-    parts.uri = Uri::from_parts(uri).map_err(|_| RewriteError { uri: parts.uri.to_string() })?;
+    parts.uri = Uri::from_parts(uri).map_err(|_| RewriteError::Invalid(parts.uri.to_string()))?;
     Ok(())
 }

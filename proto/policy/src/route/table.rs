@@ -3,6 +3,7 @@
 mod compile;
 mod host_routes;
 mod lookup;
+mod readings;
 
 pub use compile::{InvalidRouteError, RouteSource, check_route};
 
@@ -46,25 +47,29 @@ impl RouteTable {
         self.match_request_among(parts, |_| true)
     }
 
-    /// Like `match_request`, considering only `eligible` matchers.
+    /// Like `match_request`, considering only the matchers that `may` accepts.
     fn match_request_among(
         &self,
         parts: &request::Parts,
         may: impl Fn(&RequestMatcher) -> bool,
     ) -> Option<MatchedRoute> {
-        let request = MatchInput::new(parts);
-        let host = host_key(parts);
-        let mut candidates =
-            self.routes_for(&host).flat_map(|routes| routes.for_path(parts.uri.path()));
-        let found = candidates
-            .find(|candidate| may(&candidate.matcher) && candidate.matcher.matches(&request))?;
-        let rule = Arc::clone(&found.rule);
-        let prefix_len = found.matcher.prefix_len();
-        Some(MatchedRoute { rule, prefix_len, backend: None, cors_headers: Vec::new() })
+        self.candidate_among(&MatchInput::new(parts), parts.uri.path(), may).map(MatchedRoute::of)
+    }
+
+    /// The best match for `request`, if it had `path`.
+    fn candidate_among(
+        &self,
+        request: &MatchInput<'_>,
+        path: &str,
+        may: impl Fn(&RequestMatcher) -> bool,
+    ) -> Option<&RouteCandidate> {
+        let host = host_key(request.parts);
+        let mut candidates = self.routes_for(&host).flat_map(|routes| routes.for_path(path));
+        candidates.find(|one| may(&one.matcher) && one.matcher.matches(request, path))
     }
 
     /// The routes that apply to `host`, the most specific first.
-    fn routes_for<'a>(&'a self, host: &'a str) -> impl Iterator<Item = &'a HostRoutes> {
+    fn routes_for<'a>(&'a self, host: &str) -> impl Iterator<Item = &'a HostRoutes> {
         let suffixes = host.match_indices('.').filter_map(|(at, _)| host.get(at..));
         let keys = Some(host).filter(|host| !host.is_empty()).into_iter().chain(suffixes);
         keys.chain([""]).filter_map(|key| self.hosts.get(key))
@@ -103,8 +108,8 @@ fn host_key(parts: &request::Parts) -> Cow<'_, str> {
 pub struct MatchedRoute {
     /// The rule.
     pub rule: Arc<CompiledRule>,
-    /// The length of the matched path prefix.
-    prefix_len: usize,
+    /// The match of that rule, to whose path rewrites refer.
+    matcher: Arc<RequestMatcher>,
     /// The index of the selected backend.
     backend: Option<usize>,
     /// CORS headers to add to the response.
@@ -112,6 +117,15 @@ pub struct MatchedRoute {
 }
 
 impl MatchedRoute {
+    fn of(candidate: &RouteCandidate) -> Self {
+        Self {
+            rule: Arc::clone(&candidate.rule),
+            matcher: Arc::clone(&candidate.matcher),
+            backend: None,
+            cors_headers: Vec::new(),
+        }
+    }
+
     /// Selects the faults to inject. Both `random` values are in `[0, 1)`.
     pub fn injected_fault(&self, headers: &HeaderMap, random: [f64; 2]) -> InjectedFault {
         self.rule.faults.sample(headers, random)
@@ -130,7 +144,7 @@ impl MatchedRoute {
             .filters
             .redirect
             .as_ref()
-            .map(|to| redirect(to, parts, self.prefix_len))
+            .map(|to| redirect(to, parts, &self.matcher))
             .transpose()
     }
 
@@ -171,8 +185,8 @@ impl MatchedRoute {
         let cors = self.rule.spec().filters.cors.as_ref();
         self.cors_headers =
             cors.map(|cors| cors::response_headers(cors, &parts.headers)).unwrap_or_default();
-        self.rule.edits.request(parts, self.prefix_len)?;
-        self.backend_edits().map_or(Ok(()), |edits| edits.request(parts, self.prefix_len))
+        self.rule.edits.request(parts, &self.matcher)?;
+        self.backend_edits().map_or(Ok(()), |edits| edits.request(parts, &self.matcher))
     }
 
     /// Whether any filter modifies the response.

@@ -60,8 +60,10 @@ pub(super) struct StripeConnections {
 
 impl StripeConnections {
     pub(super) fn on_reply(&self, reply: &DataMessage) {
-        // a late or repeated reply is of no use
-        let _ = self.replies.as_ref().map(|replies| replies.try_send(reply.clone()));
+        if let Some(replies) = &self.replies {
+            // a late or repeated reply is of no use
+            let _ = replies.try_send(reply.clone());
+        }
     }
 
     pub(super) fn on_end(&mut self) {

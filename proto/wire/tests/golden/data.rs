@@ -80,5 +80,6 @@ fn header(protocol: Protocol) -> StreamHeader {
         trace: traced.then_some(([0x0a; 16], [0x0b; 8])),
         deadline_ms: 30_000,
         member_of: None,
+        client: None,
     }
 }

@@ -179,6 +179,7 @@ fn status() -> SidecarStatus {
         problems: vec![problem],
         open_calls: None,
         is_ingress: false,
+        route_parents: Default::default(),
     }
 }
 

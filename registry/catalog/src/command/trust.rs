@@ -19,6 +19,9 @@ pub struct StageRoot {
     /// Keeps the command from releases that cannot sign with an RSA key.
     #[serde(with = "Since::<4>")]
     pub has_rsa_key: bool,
+    /// Keeps it from releases that cannot sign for a subject such as `DC=a, DC=b`.
+    #[serde(with = "Since::<5>")]
+    pub has_complex_subject: bool,
 }
 
 /// Replaces the seal key. The log never contains the new key, sealed or not.

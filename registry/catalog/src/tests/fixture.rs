@@ -228,6 +228,7 @@ pub(super) fn stage(n: u8) -> StageRoot {
         sealed_key: vec![n, n],
         keep_secs: 60,
         has_rsa_key: false,
+        has_complex_subject: false,
     }
 }
 

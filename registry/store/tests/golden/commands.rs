@@ -178,6 +178,7 @@ fn trust() -> Vec<Named> {
     let root = |n: u8| vec![n; 300];
     let stage = |n: u8| StageRoot {
         has_rsa_key: false,
+        has_complex_subject: false,
         root_der: root(n),
         chain: vec![vec![n; 3]],
         sealed_key: vec![0x5e; 48],

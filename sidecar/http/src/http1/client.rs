@@ -1,6 +1,7 @@
 //! HTTP/1.1 client connections to an application.
 
 use super::reader::{Http1Body, Http1Head, Http1Reader, parse_response};
+use super::socket::Http1Socket;
 use super::writer::{self, Http1WriteError, Http1Writer};
 use super::{BodyFraming, Http1Tunnel, LINGER};
 use crate::AppBody;
@@ -37,7 +38,7 @@ const CLOSE_DELAY: Duration = Duration::from_millis(25);
 /// A connection to an application, for one request at a time.
 #[derive(Debug)]
 pub struct Http1Connection {
-    tcp: Arc<TcpStream>,
+    socket: Http1Socket,
     reader: Option<Http1Reader>,
     /// Receives the reader back at the end of a response.
     returned_reader: Option<oneshot::Receiver<Http1Reader>>,
@@ -85,12 +86,12 @@ impl HalfCloseHandle {
 }
 
 impl Http1Connection {
-    /// Uses `tcp` for HTTP/1.1. `guard` is dropped with the connection.
-    pub(crate) fn new(tcp: TcpStream, guard: impl Send + Sync + 'static) -> Self {
-        let tcp = Arc::new(tcp);
+    /// Uses `socket` for HTTP/1.1. `guard` is dropped with the connection.
+    pub(crate) fn new(socket: impl Into<Http1Socket>, guard: impl Send + Sync + 'static) -> Self {
+        let socket = socket.into();
         Self {
-            reader: Some(Http1Reader::new(Arc::clone(&tcp))),
-            tcp,
+            reader: Some(Http1Reader::new(socket.clone())),
+            socket,
             returned_reader: None,
             request: Arc::default(),
             response_done: None,
@@ -107,7 +108,9 @@ impl Http1Connection {
         let nothing = |error: io::Error| error.kind() == ErrorKind::WouldBlock;
         // Peek, because the runtime may not have noticed a close yet.
         self.reader.as_ref().is_some_and(|reader| reader.buffer.is_empty())
-            && SockRef::from(&*self.tcp).peek(&mut [MaybeUninit::uninit()]).is_err_and(nothing)
+            && SockRef::from(&*self.socket.tcp)
+                .peek(&mut [MaybeUninit::uninit()])
+                .is_err_and(nothing)
     }
 
     /// Whether the application has accepted more than one request on it.
@@ -123,12 +126,16 @@ impl Http1Connection {
     /// Waits until it is no longer [newly idle](Self::is_newly_idle). Returns whether it is open.
     pub(crate) async fn stays_open(&self) -> bool {
         let Some(at) = self.first_idle_at else { return true };
-        timeout_at(at + CLOSE_DELAY, self.tcp.peek(&mut [0])).await.is_err() && self.is_idle()
+        timeout_at(at + CLOSE_DELAY, self.socket.tcp.peek(&mut [0])).await.is_err()
+            && self.is_idle()
     }
 
     /// Returns a handle that half-closes the connection after the next request.
     pub(crate) fn half_close(&self) -> HalfCloseHandle {
-        HalfCloseHandle { tcp: Arc::downgrade(&self.tcp), request: Arc::clone(&self.request) }
+        // TLS servers take the end of one direction for the end of both
+        let is_plain = self.socket.layer.is_none();
+        let tcp = if is_plain { Arc::downgrade(&self.socket.tcp) } else { Weak::new() };
+        HalfCloseHandle { tcp, request: Arc::clone(&self.request) }
     }
 
     /// Waits for the current request and response to complete. Returns whether the connection can
@@ -224,11 +231,13 @@ impl Http1Connection {
         if read_error == ErrorKind::ConnectionReset || sent == SendProgress::Reset {
             return Delivery::ConnectionReset;
         }
-        if read_error == ErrorKind::UnexpectedEof && closed_before_request(&self.tcp, written) {
+        if read_error == ErrorKind::UnexpectedEof
+            && closed_before_request(&self.socket.tcp, written)
+        {
             return Delivery::Unprocessed;
         }
         // An application that shuts down before it closes sends the reset after a FIN.
-        let reset = timeout(CLOSE_DELAY, self.tcp.ready(Interest::ERROR));
+        let reset = timeout(CLOSE_DELAY, self.socket.tcp.ready(Interest::ERROR));
         if sent == SendProgress::Failed || self.responses > 0 && reset.await.is_ok() {
             return Delivery::ConnectionReset;
         }
@@ -275,7 +284,7 @@ impl Http1Connection {
         let mut text = BytesMut::with_capacity(512);
         let first = [head.method.as_str().as_bytes(), b" ", &target, version];
         writer::write_head(&mut text, &first, &head.headers, framing);
-        Http1Writer::new(Arc::clone(&self.tcp), text.freeze(), body, framing)
+        Http1Writer::new(self.socket.clone(), text.freeze(), body, framing)
     }
 }
 

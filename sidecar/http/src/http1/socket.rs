@@ -94,6 +94,12 @@ impl From<Arc<TcpStream>> for Http1Socket {
     }
 }
 
+impl From<TcpStream> for Http1Socket {
+    fn from(tcp: TcpStream) -> Self {
+        Arc::new(tcp).into()
+    }
+}
+
 impl fmt::Debug for Http1Socket {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.tcp.fmt(f)

@@ -5,7 +5,6 @@ use super::paced_reads::PacedReads;
 use super::window_tuner::{RecvWindowUsage, WindowTuner, first_window};
 use super::{CONNECTION_WINDOW, MAX_HEADER_LIST_SIZE};
 use bytes::Bytes;
-use causeway_runtime::memory::unread_bytes;
 use h2::client::{Builder, SendRequest};
 use parking_lot::Mutex;
 use std::future::poll_fn;
@@ -14,7 +13,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -81,9 +79,10 @@ pub struct Http2StreamPermit {
 }
 
 impl Http2Connection {
-    /// Starts HTTP/2 on `tcp`. `guard` is dropped when the connection closes.
-    pub(crate) async fn new(
-        tcp: TcpStream,
+    /// Starts HTTP/2 on `io`. `guard` is dropped when the connection closes.
+    pub(crate) async fn new<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
+        io: S,
+        unread_bytes: fn(&S) -> usize,
         guard: impl Send + 'static,
     ) -> Result<Self, Http2ConnectError> {
         let window = first_window();
@@ -99,7 +98,7 @@ impl Http2Connection {
         builder
             .max_concurrent_reset_streams(MAX_RESET_STREAMS)
             .max_local_error_reset_streams(Some(MAX_LATE_FRAMES));
-        let (sender, connection) = builder.handshake(PacedReads::new(tcp, unread_bytes)).await?;
+        let (sender, connection) = builder.handshake(PacedReads::new(io, unread_bytes)).await?;
         let (state, mut update) = watch::channel(Http2ConnectionState::New);
         let shared = Http2Shared {
             state,

@@ -39,7 +39,7 @@ pub(super) fn send_buffer_size() -> usize {
 pub struct Http2Limits {
     pub(super) max_streams: u32,
     pub(super) connection_window: u32,
-    /// How many requests it may cancel before their response, beyond half of all.
+    /// How many requests it may cancel in a burst before their response, beyond half of all.
     pub(super) max_cancelled: u64,
     /// How long a response may wait for the client's window.
     pub(super) send_timeout: Option<Duration>,

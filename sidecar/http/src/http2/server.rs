@@ -1,6 +1,7 @@
 //! Serves an application's HTTP/2 requests.
 
 use super::body::Http2Body;
+use super::cancellations::{CancellationBudget, CancellationVerdict};
 use super::limits::send_buffer_size;
 use super::paced_reads::PacedReads;
 use super::request_queue::RequestQueue;
@@ -29,6 +30,9 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
+
+/// How long a refused upload stays open. Some clients lose a response that a reset follows at once.
+const REFUSAL_LINGER: Duration = Duration::from_millis(100);
 
 /// Response extension: reset the stream with this code instead of responding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,6 +76,8 @@ where
         .initial_window_size(stream_window)
         .initial_connection_window_size(limits.connection_window);
     builder.max_header_list_size(MAX_HEADER_LIST_SIZE).max_concurrent_streams(limits.max_streams);
+    // a browser may cancel all its requests before the first is read
+    builder.max_pending_accept_reset_streams(limits.max_streams as usize);
     let handshake = tokio::select! {
         biased;
         handshake = timeout(HEADER_TIMEOUT, builder.handshake(io)) => handshake,
@@ -82,13 +88,14 @@ where
         return Ok(());
     };
     let mut connection = connection?;
-    let mut requests = 0;
-    let cancelled = Arc::new(AtomicU64::new(0));
+    let mut cancellations = CancellationBudget::new(limits.max_cancelled);
+    let cancelled = Arc::clone(&cancellations.recent);
     let bodies = Arc::<RecvWindowUsage>::default();
     let mut tuner = WindowTuner::new(Arc::clone(&bodies), connection.ping_pong(), stream_window);
     let counter = &cancelled;
     let start = move |((request, response), slot)| {
         let (interim, interim_rx) = interim_channel();
+        let has_body = !AppBody::is_end_stream(Request::body(&request));
         let handler = answer(request, interim);
         let cancelled = Arc::clone(counter);
         // counted here, because many more calls may be admitted before the task runs
@@ -97,6 +104,7 @@ where
             response,
             interim_rx,
             handler,
+            has_body,
             cancelled,
             limits.send_timeout,
             memory,
@@ -129,14 +137,16 @@ where
         };
         let Some(accepted) = accepted else { return Ok(()) };
         let (request, response) = accepted?;
-        // Cancelled requests do not count toward the stream limit, but still cause work.
-        if cancelled.load(Relaxed).saturating_sub(requests / 2) > limits.max_cancelled {
+        let verdict = cancellations.on_request();
+        if verdict == CancellationVerdict::Retire && !std::mem::replace(&mut ends, true) {
+            tracing::debug!("asking a client that cancels many requests to connect again");
+            connection.graceful_shutdown();
+        } else if verdict == CancellationVerdict::Close {
             drop(waiting);
             connection.abrupt_shutdown(h2::Reason::ENHANCE_YOUR_CALM);
             let _ = timeout(HEADER_TIMEOUT, poll_fn(|cx| connection.poll_closed(cx))).await;
             return Err(h2::Reason::ENHANCE_YOUR_CALM.into());
         }
-        requests += 1;
         let (head, stream) = request.into_parts();
         let body = Http2Body::new(stream, &head.headers, &bodies, None).boxed();
         let request = Request::from_parts(head, body);
@@ -150,9 +160,10 @@ async fn respond<B>(
     mut stream: SendResponse<Bytes>,
     mut interim: InterimReceiver,
     handler: impl Future<Output = Response<B>>,
+    has_body: bool,
     cancelled: Arc<AtomicU64>,
     send_timeout: Option<Duration>,
-    _memory: (Option<CallMemoryGuard>, Option<MemoryReserveSlot>),
+    memory: (Option<CallMemoryGuard>, Option<MemoryReserveSlot>),
 ) where
     B: Body<Data = Bytes> + Unpin,
     B::Error: ResetCode,
@@ -180,6 +191,7 @@ async fn respond<B>(
     }
     let (head, body) = response.into_parts();
     let ends = body.is_end_stream();
+    let may_be_uploading = has_body && head.status.as_u16() >= 300;
     let sending = stream.send_response(Response::from_parts(head, ()), ends);
     if let Err(error) = &sending {
         tracing::debug!(%error, "cannot send an HTTP/2 response");
@@ -195,6 +207,10 @@ async fn respond<B>(
         if let Err(Http2WriteError::Body(error)) = sending.finish().await {
             sending.stream.send_reset(error.reset_code().into());
         }
+    }
+    if may_be_uploading {
+        drop(memory);
+        let _ = timeout(REFUSAL_LINGER, poll_fn(|cx| stream.poll_reset(cx))).await;
     }
 }
 

@@ -21,7 +21,7 @@ const EJECTION_TIME: Duration = Duration::from_secs(5);
 /// Interchangeable servers.
 #[derive(Debug)]
 pub(super) struct OutsideServers {
-    pub(super) addrs: Vec<SocketAddr>,
+    addrs: Vec<SocketAddr>,
     ejected_until: Mutex<FxHashMap<SocketAddr, Instant>>,
 }
 

@@ -1,6 +1,7 @@
 //! The addresses at which the application may listen for one port, in the order they are tried.
 
 use super::client_source::ClientSourceDialer;
+use super::named_host::NamedHost;
 use super::outside_servers::connect_any;
 use super::socket::connect_to;
 use crate::config::{LoopbackExposure, ServeSpec, SidecarConfig};
@@ -8,7 +9,7 @@ use crate::host_ports::is_listening;
 use crate::peer::own_addresses;
 use crate::udp;
 use causeway_capture::has_local_route;
-use causeway_model::{HostPort, Transport};
+use causeway_model::Transport;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::atomic::AtomicBool;
@@ -78,7 +79,7 @@ impl OwnAddresses {
         }
         let own = self.ips.iter().copied();
         AppUpstream {
-            host: spec.host.clone(),
+            host: spec.host.clone().map(NamedHost::new),
             from: config.delivery_source_for(spec.upstream),
             fallback_ips: match is_assigned {
                 true => [LOCALHOST_V6].into_iter().chain(own.clone()).collect(),
@@ -95,7 +96,7 @@ impl OwnAddresses {
 pub(super) struct AppUpstream {
     pub(super) addr: SocketAddr,
     /// If set, this name is resolved for each connection instead.
-    host: Option<HostPort>,
+    pub(super) host: Option<Arc<NamedHost>>,
     from: Option<IpAddr>,
     /// Other local addresses on which it may listen.
     fallback_ips: Vec<IpAddr>,
@@ -133,7 +134,7 @@ impl AppUpstream {
 
     /// Its address or name, for messages.
     pub(super) fn label(&self) -> String {
-        self.host.as_ref().map_or_else(|| self.addr.to_string(), ToString::to_string)
+        self.host.as_ref().map_or_else(|| self.addr.to_string(), |host| host.name.to_string())
     }
 
     fn at(&self, ip: IpAddr) -> SocketAddr {
@@ -162,8 +163,7 @@ impl AppUpstream {
         sources: &[IpAddr],
     ) -> io::Result<TcpStream> {
         if let Some(host) = &self.host {
-            let addrs = tokio::net::lookup_host(host.to_string()).await?.collect();
-            return Box::pin(connect_any(addrs)).await;
+            return Box::pin(async { connect_any(host.resolve().await?).await }).await;
         }
         if let Some(tcp) = self.connect_from(dialer, sources).await {
             self.set_refusing(false);

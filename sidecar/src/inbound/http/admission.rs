@@ -13,6 +13,7 @@ use super::client_limits::count_request;
 use super::external_checks::{ExternalChecks, ask_server};
 use super::failure::RequestFailure;
 use crate::access_log::AccessLogEntry;
+use crate::external_auth::ClientHeaderEdits;
 use crate::inbound::authorization::{CallPolicies, PortAccess, wait_policy_refusal};
 use crate::inbound::call::InboundCall;
 use crate::inbound::end_user::{EndUser, RejectedToken, bearer};
@@ -68,6 +69,8 @@ pub(super) struct Admission<'a> {
     checks: ExternalChecks,
     /// Its headers before those checks.
     callers_headers: Option<Box<HeaderMap>>,
+    /// What the authorization servers add to the response.
+    pub(super) for_client: ClientHeaderEdits,
     is_counted: bool,
     is_dry_run_reported: bool,
 }
@@ -80,6 +83,7 @@ impl<'a> Admission<'a> {
             policy: call.inbound.current_policy(),
             checks: ExternalChecks::default(),
             callers_headers: None,
+            for_client: ClientHeaderEdits::default(),
             is_counted: false,
             is_dry_run_reported: false,
         }
@@ -236,7 +240,7 @@ impl<'a> Admission<'a> {
         self.normalize_path()?;
         self.count(access)?;
         for server in servers {
-            ask_server(self.call, server, self.request).await?;
+            self.for_client.extend(ask_server(self.call, server, self.request).await?);
         }
         Ok(())
     }
@@ -284,16 +288,22 @@ impl<'a> Admission<'a> {
         verifier.authenticate(&inbound.policy, service, headers, began).await
     }
 
-    /// If enforced policies match on paths, everyone must see the path that they matched.
+    /// If enforced policies could be bypassed with the path as it was sent, everyone must see the
+    /// one that they matched.
     fn normalize_path(&mut self) -> Result<(), StreamRefusal> {
-        let mut reads_paths = false;
+        let sent = self.request.target.path();
+        let mut is_needed = false;
         CallPolicies::of(self.call).for_each_service(&self.policy, |service, _, mode| {
-            reads_paths |= mode == AccessMode::Enforce && self.policy.reads_paths(service);
+            if mode == AccessMode::Enforce && self.policy.reads_paths(service) {
+                self.request.head.encode_fragment();
+                is_needed |= self.policy.needs_normal_form(service, sent);
+            }
         });
-        if !reads_paths {
+        if !is_needed {
             return Ok(());
         }
-        let Some(path) = self.request.for_rules(None).path().map(ToString::to_string) else {
+        let Some(path) = self.request.for_rules(&self.policy, None).path().map(ToString::to_string)
+        else {
             return Ok(());
         };
         self.request.head.set_path(&path).map_err(|error| violation(&error))
@@ -309,7 +319,7 @@ impl<'a> Admission<'a> {
     /// Adds to a denial that the path is ambiguous, if it is.
     fn explain(&self, mut refused: StreamRefusal) -> StreamRefusal {
         if refused.code == CloseCode::Denied
-            && let Some(why) = self.request.for_rules(None).path_error()
+            && let Some(why) = self.request.for_rules(&self.policy, None).path_error()
         {
             refused.detail = format!("{}; {why}", refused.detail);
         }

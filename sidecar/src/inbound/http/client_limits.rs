@@ -36,7 +36,7 @@ pub(in crate::inbound) fn client_limits(
     ports.iter().filter_map(|(service, port)| clients.for_port(service, *port)).collect()
 }
 
-/// Counts a request. As in outbound routing, a path that was matched is forwarded normalized.
+/// Counts a request. As in outbound routing, that may normalize its path.
 pub(super) fn count_request(
     call: &InboundCall<'_>,
     policy: &InboundPolicy,
@@ -46,7 +46,7 @@ pub(super) fn count_request(
     for limits in client_limits(call, policy) {
         let (mut parts, ()) = head.request(()).map_err(|error| violation(&error))?.into_parts();
         let original_uri = parts.uri.clone();
-        match limits.admit(&mut parts, call.principal().id()) {
+        match limits.admit(&mut parts, call.principal().id(), policy.defaults()) {
             Ok(()) => tracing::debug!("within the per-client rate limits"),
             Err(ClientLimitError::Path(bad)) => return Err(LocalResponse::from(bad).into()),
             Err(ClientLimitError::RateLimited(RateLimitExceeded { rule, left })) => {

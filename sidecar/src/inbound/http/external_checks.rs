@@ -1,7 +1,7 @@
 //! The authorization servers of a request's access policies.
 
 use super::failure::RequestFailure;
-use crate::external_auth::{AuthHeaderEdits, AuthSubject};
+use crate::external_auth::{AuthEdits, AuthSubject, ClientHeaderEdits};
 use crate::inbound::authorization::CallPolicies;
 use crate::inbound::call::InboundCall;
 use crate::inbound::refusal::violation;
@@ -31,7 +31,7 @@ impl ExternalChecks {
             if mode == AccessMode::DryRun {
                 return;
             }
-            let operation = Operation::Request { port, request: request.for_rules(None) };
+            let operation = Operation::Request { port, request: request.for_rules(policy, None) };
             for check in policy.applicable_checks(service, &operation, call.named()) {
                 let is_needed = check.is_needed;
                 checks.entry(check.name.clone()).or_insert(check).is_needed |= is_needed;
@@ -50,7 +50,7 @@ impl ExternalChecks {
         for server in self.0.iter().filter(|check| !check.is_needed).filter_map(server_of) {
             let service = &server.backend_ref.name;
             tracing::debug!(%service, "the request is exempt from an authorization server");
-            AuthHeaderEdits::unchecked(server).apply(headers);
+            AuthEdits::unchecked(server).apply(headers);
         }
     }
 }
@@ -59,14 +59,18 @@ fn server_of(check: &ApplicableCheck) -> Option<&ExternalAuth> {
     Some(&check.policy.external_check()?.server)
 }
 
-/// Asks `server` for its consent, and applies the headers that it returns.
+/// Asks `server` for its consent, and applies its changes. Returns those for the response.
 pub(super) async fn ask_server(
     call: &InboundCall<'_>,
     server: &ExternalAuth,
     request: &mut InboundRequest,
-) -> Result<(), RequestFailure> {
+) -> Result<ClientHeaderEdits, RequestFailure> {
     let (parts, ()) = request.head.request(()).map_err(|error| violation(&error))?.into_parts();
+    let [source, destination] = call.addresses();
     let subject = AuthSubject {
+        source,
+        destination,
+        service: call.named().map(|(service, _)| service),
         parts: &parts,
         caller: call.principal().id(),
         body: Bytes::new(),
@@ -74,6 +78,10 @@ pub(super) async fn ask_server(
     };
     let authorizer = &call.inbound.authorizer;
     let route = authorizer.route_to(&server.backend_ref);
-    authorizer.check(server, route, subject).await?.apply(&mut request.head.headers);
-    Ok(())
+    let edits = authorizer.check(server, route, subject).await?;
+    edits.apply(&mut request.head.headers);
+    if let Some(target) = edits.target(&parts.uri) {
+        request.head.set_target(target);
+    }
+    Ok(edits.for_client)
 }

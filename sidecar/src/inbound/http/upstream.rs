@@ -1,25 +1,31 @@
 //! Finds a connection to the application for a request, and decides what follows if it fails.
 
 use super::failure::RequestFailure;
-use crate::inbound::application::AppPoolKey;
+use crate::inbound::application::{AppPoolKey, BackendTlsClient, ConnectionUsers, RequestTarget};
 use crate::inbound::call::{InboundCall, InboundCaller};
 use crate::inbound::load::{LoadSource, MeasuredRequest};
 use crate::inbound::refusal::StreamRefusal;
 use crate::inbound::request::InboundRequest;
 use crate::inbound::unmeshed_caller::DialedApplication;
+use crate::shared_socket::SharedSocket;
 use causeway_http::{
-    AppConnectionPool, AppHttpVersion, AppPoolError, AppSender, Delivery, ReplayBody, RequestHead,
-    SendRequestError, is_grpc,
+    AppConnectionPool, AppHttpVersion, AppPoolError, AppSender, Delivery, Http1Socket, ReplayBody,
+    RequestHead, SendRequestError, is_grpc,
 };
+use causeway_model::ReasonCode;
+use causeway_runtime::memory::unread_bytes;
 use causeway_runtime::workers::current_worker;
 use causeway_wire::CloseCode;
 use http::Version;
 use rustc_hash::FxBuildHasher;
 use std::hash::BuildHasher;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
+use tokio::net::TcpStream;
 use tokio::sync::SemaphorePermit;
 use tokio::time::timeout;
+use tokio_rustls::client::TlsStream;
 
 /// Maximum sends of a request. The last one uses a new connection.
 const MAX_SEND_ATTEMPTS: u32 = 4;
@@ -37,6 +43,7 @@ pub(super) struct Upstream<'a> {
     pool: &'a AppConnectionPool<AppPoolKey>,
     key: AppPoolKey,
     outside_server: Option<SocketAddr>,
+    tls: Option<Arc<BackendTlsClient>>,
     /// The number of sends that have failed.
     failures: u32,
     /// Whether the last connection had been idle.
@@ -64,6 +71,7 @@ impl<'a> Upstream<'a> {
             pool,
             key,
             outside_server: None,
+            tls: None,
             failures: 0,
             is_reused: false,
             is_pooled: false,
@@ -72,21 +80,19 @@ impl<'a> Upstream<'a> {
         let header = match call.caller {
             InboundCaller::Meshed(_, header) | InboundCaller::Ingress(_, header) => header,
             InboundCaller::Unmeshed(unmeshed) => {
-                return Ok(new(&unmeshed.pool, AppPoolKey::Pinned(unmeshed.to, 0)));
+                return Ok(new(&unmeshed.pool, AppPoolKey::unshared(unmeshed.to)));
             }
         };
+        let users = match request.pin {
+            Some(id) if request.head.version != Version::HTTP_2 => ConnectionUsers::Pinned(id),
+            _ => ConnectionUsers::Shared(call.source_ips().first().copied(), current_worker()),
+        };
         let app = &call.inbound.app;
-        let own = app.addr(&header.service, header.port);
-        let outside_server = match own {
-            Some(_) => None,
-            None => app.pick_server(&header.service, header.port, request.pin.or(request.session)),
-        };
-        let addr = own.or(outside_server).ok_or(CloseCode::PortUnknown)?;
-        let key = match request.pin {
-            Some(id) if request.head.version != Version::HTTP_2 => AppPoolKey::Pinned(addr, id),
-            _ => AppPoolKey::Shared(addr, call.source_ips().first().copied(), current_worker()),
-        };
-        Ok(Self { outside_server, ..new(app.pool(), key) })
+        let session = request.pin.or(request.session);
+        let RequestTarget { key, is_backend, tls } = app
+            .request_target((&header.service, header.port), users, session, header.client)
+            .ok_or(CloseCode::PortUnknown)?;
+        Ok(Self { outside_server: is_backend.then_some(key.addr), tls, ..new(app.pool(), key) })
     }
 
     /// Counts the request toward the application's load. Servers outside the mesh have no reports.
@@ -103,13 +109,12 @@ impl<'a> Upstream<'a> {
             InboundCaller::Meshed(..) | InboundCaller::Ingress(..) => return None,
             InboundCaller::Unmeshed(_) => LoadSource::Unmeshed,
         };
-        let (AppPoolKey::Shared(addr, ..) | AppPoolKey::Pinned(addr, _)) = &self.key;
-        inbound.load.begin(*addr, source)
+        inbound.load.begin(self.key.addr, source)
     }
 
     /// Whether other clients use the same connections.
     pub(super) fn is_shared(&self) -> bool {
-        matches!(self.key, AppPoolKey::Shared(..))
+        matches!(self.key.users, ConnectionUsers::Shared(..))
     }
 
     /// Returns a connection, in the client's HTTP version if the application supports it.
@@ -133,7 +138,43 @@ impl<'a> Upstream<'a> {
             return Ok(self.reuse(sender));
         }
         let (tcp, descriptor) = self.dial().await?;
-        Ok(self.pool.add_http1(tcp, descriptor))
+        let tcp = Arc::new(tcp);
+        let socket = match &self.tls {
+            Some(tls) => {
+                let secured = Box::pin(self.secure(tls, Arc::clone(&tcp), AppHttpVersion::Http1));
+                Http1Socket::layered(tcp, secured.await?)
+            }
+            None => tcp.into(),
+        };
+        Ok(self.pool.add_http1(socket, descriptor))
+    }
+
+    async fn secure(
+        &self,
+        tls: &BackendTlsClient,
+        tcp: Arc<TcpStream>,
+        version: AppHttpVersion,
+    ) -> Result<Box<TlsStream<SharedSocket<TcpStream>>>, RequestFailure> {
+        let limit = self.call.inbound.limits.upstream_connect_timeout.get();
+        let secured = timeout(limit, tls.connect(tcp, version)).await;
+        secured.unwrap_or_else(|late| Err(late.into())).map(Box::new).map_err(|error| {
+            let text = "the TLS handshake with the backend failed";
+            RequestFailure::local(ReasonCode::UpstreamInvalid, text, &format!("{text}: {error}"))
+        })
+    }
+
+    async fn start_http2(
+        &self,
+        (tcp, descriptor): DialedApplication,
+    ) -> Result<Result<AppSender, AppPoolError>, RequestFailure> {
+        let Some(tls) = &self.tls else {
+            return Ok(self.pool.add_http2(&self.key, tcp, unread_bytes, descriptor).await);
+        };
+        let secured = self.secure(tls, Arc::new(tcp), AppHttpVersion::Http2).await?;
+        Ok(self
+            .pool
+            .add_http2(&self.key, secured, |tls| unread_bytes(tls.get_ref().0.tcp()), descriptor)
+            .await)
     }
 
     /// Returns `None` if the request should use HTTP/1.1 instead.
@@ -153,8 +194,8 @@ impl<'a> Upstream<'a> {
         if let Some(sender) = self.pooled_http2() {
             return Ok(Some(sender));
         }
-        let (tcp, descriptor) = self.dial().await?;
-        match Box::pin(self.pool.add_http2(&self.key, tcp, descriptor)).await {
+        let dialed = self.dial().await?;
+        match Box::pin(self.start_http2(dialed)).await? {
             Err(error @ AppPoolError::OtherProtocol(_)) if may_downgrade => {
                 tracing::debug!(%error, "falling back to HTTP/1.1");
                 Ok(None)
@@ -172,8 +213,7 @@ impl<'a> Upstream<'a> {
     }
 
     fn reuse(&mut self, sender: AppSender) -> AppSender {
-        let (AppPoolKey::Shared(addr, ..) | AppPoolKey::Pinned(addr, _)) = &self.key;
-        tracing::debug!(%addr, "using a pooled connection to the application");
+        tracing::debug!(addr = %self.key.addr, "using a pooled connection to the application");
         self.is_reused = true;
         self.is_pooled = true;
         sender

@@ -2,6 +2,7 @@
 
 use super::reason;
 use crate::access_log::{AccessLogEntry, grpc_status};
+use crate::external_auth::ClientHeaderEdits;
 use crate::inbound::http::{RequestFailure, Responder, closed_response};
 use crate::inbound::refusal::StreamRefusal;
 use crate::local_response::{ErrorFormat, LocalResponse, denial_prefix};
@@ -29,6 +30,7 @@ pub(super) struct PlaintextResponder {
     pub(super) upgrade: Option<PendingUpgrade>,
     pub(super) version: Version,
     pub(super) format: ErrorFormat,
+    pub(super) header_edits: ClientHeaderEdits,
     /// Cancelled when the caller no longer wants the response.
     pub(super) abandoned: CancellationToken,
     /// Cancelling this resets the caller's connection.
@@ -38,6 +40,10 @@ pub(super) struct PlaintextResponder {
 impl Responder for PlaintextResponder {
     fn interim_responses(&self, headers: &HeaderMap) -> InterimResponses {
         InterimResponses::for_request(headers).forwarded_to(self.interim.clone())
+    }
+
+    fn header_edits(&mut self) -> &mut ClientHeaderEdits {
+        &mut self.header_edits
     }
 
     /// HTTP has no acceptance, and interim responses are not queued.
@@ -158,7 +164,8 @@ impl PlaintextResponder {
         self.send(response);
     }
 
-    fn send(&mut self, response: Response<AppBody>) {
+    fn send(&mut self, mut response: Response<AppBody>) {
+        self.header_edits.apply(response.headers_mut());
         if let Some(head) = self.head.take() {
             // fails only if the caller has left, which cancels the request
             let _ = head.send(response);

@@ -69,6 +69,7 @@ impl PlaintextSession {
         access.record_request(HttpLogFields::from_request(&request), request.headers());
         let (head, response) = oneshot::channel();
         let responder = PlaintextResponder {
+            header_edits: Default::default(),
             head: Some(head),
             interim,
             upgrade,

@@ -1,6 +1,7 @@
 //! Replies on a request's stream: acceptance, responses, tunnels and errors.
 
 use crate::access_log::{AccessLogEntry, grpc_status};
+use crate::external_auth::ClientHeaderEdits;
 use crate::inbound::InboundProxy;
 use crate::inbound::http::{RequestFailure, Responder, closed_response};
 use crate::inbound::memory_admission::deferral;
@@ -41,6 +42,7 @@ pub(super) struct StreamResponder<'a> {
     pub(super) tunnel_source: Option<TunnelSource>,
     progress: Progress,
     load: Option<EncodedLoad>,
+    header_edits: ClientHeaderEdits,
 }
 
 impl Responder for StreamResponder<'_> {
@@ -55,6 +57,10 @@ impl Responder for StreamResponder<'_> {
         let _ = self.writer.write_all(frames).await;
     }
 
+    fn header_edits(&mut self) -> &mut ClientHeaderEdits {
+        &mut self.header_edits
+    }
+
     fn set_load(&mut self, load: LoadReport) {
         self.load = Some(load.encode());
     }
@@ -67,6 +73,7 @@ impl Responder for StreamResponder<'_> {
     ) {
         let mut head = ResponseHead::of(response);
         head.load = self.load;
+        self.header_edits.apply(&mut head.headers);
         if !self.peer.supports_http_signals() {
             head.phrase = None;
         }
@@ -102,7 +109,8 @@ impl Responder for StreamResponder<'_> {
         sender: AppSender,
         access: &mut AccessLogEntry,
     ) {
-        let head = ResponseHead { empty: false, phrase: None, ..ResponseHead::of(response) };
+        let mut head = ResponseHead { empty: false, phrase: None, ..ResponseHead::of(response) };
+        self.header_edits.apply(&mut head.headers);
         access.record_response(head.status, &head.headers);
         access.count_while_open();
         let incoming = match self.tunnel_source.take() {
@@ -145,6 +153,7 @@ impl<'a> StreamResponder<'a> {
             tunnel_source: None,
             progress: Progress::Nothing,
             load: None,
+            header_edits: ClientHeaderEdits::default(),
         }
     }
 
@@ -294,7 +303,9 @@ impl<'a> StreamResponder<'a> {
         access: &mut AccessLogEntry,
     ) {
         let reason = response.refusal.reason;
-        let (status, headers, text) = response.into_parts(RefusingHop::Server, self.format, access);
+        let (status, mut headers, text) =
+            response.into_parts(RefusingHop::Server, self.format, access);
+        self.header_edits.apply(&mut headers);
         access.record_failure(reason, &detail);
         let mut frames = self.advance(Progress::Responded);
         frames.extend(frame(&ResponseHead::new(status, headers, text.is_empty())));

@@ -4,7 +4,7 @@ use super::exchange::{RequestOpener, RequestSender};
 use super::interim::InterimForwarder;
 use super::{CallerKind, relay_response, request_log_entry};
 use crate::access_log::HttpLogFields;
-use crate::external_auth::{AuthHeaderEdits, AuthSubject, unavailable};
+use crate::external_auth::{AuthEdits, AuthSubject, unavailable};
 use crate::local_response::LocalResponse;
 use crate::names::SubscribedService;
 use crate::outbound::OutboundAdmission;
@@ -13,7 +13,7 @@ use crate::routing::{OutboundRoute, OutboundRouting};
 use bytes::Bytes;
 use causeway_http::{AUTH_DEPTH, AppBody, RequestHead};
 use causeway_model::route::{AuthBackend, ExternalAuth};
-use causeway_model::{PortKey, RequestPath, ServiceName};
+use causeway_model::{Defaults, PathReadings, PortKey, RequestPath, RequestPathError, ServiceName};
 use http::{Request, Response};
 use http_body_util::{BodyExt, Full, Limited};
 use parking_lot::Mutex;
@@ -58,18 +58,19 @@ impl ExternalAuthorizer {
         spec: &ExternalAuth,
         server: OutboundRoute,
         subject: AuthSubject<'_>,
-    ) -> Result<AuthHeaderEdits, LocalResponse> {
-        // the server and the application could read an ambiguous path differently
-        RequestPath::parse(subject.parts.uri.path())?;
+    ) -> Result<AuthEdits, LocalResponse> {
+        let defaults = self.routing.defaults();
+        let path = checked_path(subject.parts.uri.path(), defaults)?;
         if subject.depth >= MAX_DEPTH {
             let text = "checks are nested too deeply: exempt the authorization servers from each \
                 other's access policies";
             return Err(unavailable(spec, &text));
         }
         let depth = subject.depth + 1;
-        let request = subject.into_request(spec).map_err(|error| unavailable(spec, &error))?;
+        let request = subject.into_request(spec, &path, &self.streams.identity(), defaults);
+        let request = request.map_err(|error| unavailable(spec, &error))?;
         match timeout(spec.timeout.get(), Box::pin(self.call(request, server, depth))).await {
-            Ok(Ok(response)) => AuthHeaderEdits::read(spec, response),
+            Ok(Ok(response)) => AuthEdits::read(spec, response),
             Ok(Err(error)) => Err(unavailable(spec, &error)),
             Err(_) => Err(unavailable(spec, &format!("no response within {}", spec.timeout))),
         }
@@ -100,6 +101,18 @@ impl ExternalAuthorizer {
         parts.headers.extend(body.trailers().cloned().unwrap_or_default());
         Ok(Response::from_parts(parts, body.to_bytes()))
     }
+}
+
+/// The normal form of `path`, unless the application could read it as one in another directory.
+fn checked_path(path: &str, defaults: Defaults) -> Result<RequestPath, RequestPathError> {
+    if defaults < Defaults::V0_3 {
+        return RequestPath::parse(path);
+    }
+    let readings = PathReadings::of(path)?;
+    if readings.has_traversal() {
+        return Err(RequestPathError::Ambiguous);
+    }
+    Ok(readings.normal().clone())
 }
 
 fn whole_body(bytes: Bytes) -> AppBody {

@@ -14,7 +14,7 @@ use causeway_http::{
 use causeway_model::ReasonCode;
 use causeway_runtime::memory::unread_bytes;
 use causeway_wire::CloseCode;
-use http::header::CONNECTION;
+use http::header::{CONNECTION, SET_COOKIE};
 use http::{HeaderValue, Request, Response};
 use http_body_util::{BodyExt, Limited};
 use std::pin::pin;
@@ -60,6 +60,22 @@ pub(super) fn invalid_body_response(
     response
 }
 
+/// The response if the server's sidecar has denied the request. It keeps the cookies that an
+/// authorization server has renewed before that.
+pub(super) async fn denial_response(
+    received: ReceivedResponse,
+    format: ErrorFormat,
+    mut access: AccessLogEntry,
+) -> Response<ProxyResponseBody> {
+    access.record_peer_response(&received.head);
+    let cookies: Vec<_> = received.head.headers.get_all(SET_COOKIE).iter().cloned().collect();
+    let text = read_denial_text(received).await;
+    let mut response =
+        refuse_request(ReasonCode::Denied, text, RefusingHop::Server, format, access);
+    response.headers_mut().extend(cookies.into_iter().map(|cookie| (SET_COOKIE, cookie)));
+    response
+}
+
 /// Logs that `hop` refused a request, and builds the response.
 pub(super) fn refuse_request(
     reason: ReasonCode,
@@ -100,7 +116,7 @@ impl LocalResponse {
 }
 
 /// Reads the text of a denial response.
-pub(super) async fn read_denial_text(received: ReceivedResponse) -> String {
+async fn read_denial_text(received: ReceivedResponse) -> String {
     let ReceivedResponse { head, reader, lease: _lease, rest, .. } = received;
     drop(received.guards);
     if let RequestRemainder::Writer(mut writer) = rest {

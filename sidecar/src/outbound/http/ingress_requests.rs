@@ -5,7 +5,7 @@ use super::error_response::refuse_request;
 use super::idle::{OpenRequestGuard, RequestTracker};
 use super::interim::InterimForwarder;
 use super::response_body::ProxyResponseBody;
-use super::{CallerKind, HttpClientContext, RequestProxy};
+use super::{HttpClientContext, RequestProxy};
 use crate::access_log::{AccessLogEntry, HttpLogFields};
 use crate::ingress::{HostTarget, IngressClient, IngressRequest};
 use crate::local_response::ErrorFormat;
@@ -52,10 +52,9 @@ impl RequestProxy {
         let handle = |request, interim, connection: Option<ClientConnection>, upgrade| {
             let open = requests.begin(connection.as_ref());
             let interim = InterimForwarder::new(interim);
-            let caller = CallerKind::Outside;
             let context = HttpClientContext {
                 from: Some(client.peer),
-                caller,
+                outside: Some(Arc::clone(client)),
                 interim,
                 connection,
                 upgrade,
@@ -104,7 +103,7 @@ impl RequestProxy {
     ) -> Response<ProxyResponseBody> {
         let version = request.version();
         let is_head = request.method() == Method::HEAD;
-        let mut response = match client.admit(&mut request) {
+        let mut response = match client.admit(&mut request, self.routing.defaults()) {
             Ok(IngressRequest { target: HostTarget { mut route, assigned, .. }, from, permit }) => {
                 context.assigned = assigned;
                 context.from = Some(from);

@@ -3,21 +3,22 @@
 
 use super::auth_client::ExternalAuthorizer;
 use super::interim::InterimForwarder;
+use super::request_body::{BodyLimit, copy_body};
 use crate::access_log::{AccessLogEntry, AwaitedStep};
-use crate::external_auth::AuthSubject;
+use crate::external_auth::{AuthSubject, ClientHeaderEdits, unavailable};
+use crate::ingress::IngressClient;
 use crate::local_response::LocalResponse;
 use crate::routing::{OutboundRoute, PortRouteTable, RoutedRequest};
 use bytes::Bytes;
 use causeway_http::AppBody;
 use causeway_model::route::ExternalAuth;
-use causeway_model::{ReasonCode, SpiffeId, WorkloadId};
+use causeway_model::{ReasonCode, ServiceName, SpiffeId, WorkloadId};
 use causeway_policy::route::{Deadline, MatchedRoute, SessionToken, session_hash};
 use causeway_runtime::clock::unix_now;
 use http::header::EXPECT;
-use http::{Request, request};
-use http_body_util::{BodyExt, Full};
+use http::{Request, Response, Uri, request};
 use hyper::body::Body;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 
@@ -28,10 +29,26 @@ const BUFFER_TIMEOUT: Duration = Duration::from_secs(30);
 /// What the filters need to know about the caller.
 pub(super) struct RouteContext<'a> {
     pub(super) instance: WorkloadId,
-    /// The client of an ingress.
-    pub(super) client: Option<IpAddr>,
+    pub(super) from: Option<SocketAddr>,
+    /// The connection of an ingress's client.
+    pub(super) outside: Option<&'a IngressClient>,
     pub(super) authorizer: &'a ExternalAuthorizer,
     pub(super) interim: &'a mut InterimForwarder,
+    pub(super) effects: &'a mut RouteEffects,
+}
+
+/// What the filters leave for the response, whoever sends it.
+#[derive(Default)]
+pub(super) struct RouteEffects {
+    for_client: ClientHeaderEdits,
+    pub(super) body_limit: Option<BodyLimit>,
+}
+
+impl RouteEffects {
+    pub(super) fn edit<B>(&self, mut response: Response<B>) -> Response<B> {
+        self.for_client.apply(response.headers_mut());
+        response
+    }
 }
 
 /// Applies the matching rule in `table` to `request` and points `route` at its backend.
@@ -54,14 +71,18 @@ pub(super) async fn route_request(
             &"no route rule of the service matches this request",
         )
     };
-    let matched = table.find(&mut parts)?.ok_or_else(no_route)?;
+    let matched =
+        table.find(&mut parts, context.authorizer.routing.defaults())?.ok_or_else(no_route)?;
     access.rule = Some(matched.rule.id().to_string());
     tracing::debug!(rule = %matched.rule.id(), "matched a route rule");
     access.http.iter_mut().for_each(|http| http.routed_service = Some(route.service.clone()));
     if let Some(headers) = matched.preflight(&parts) {
         return Err(LocalResponse::preflight(headers));
     }
-    table.admit(&matched, context.client).map_err(LocalResponse::rate_limited)?;
+    table.admit(&matched, context.client()).map_err(LocalResponse::rate_limited)?;
+    if let Some(limit) = matched.rule.spec().max_body_bytes {
+        context.effects.body_limit = BodyLimit::apply(limit, &parts.headers, &mut body)?;
+    }
     let deadline = Deadline::new(matched.rule.spec().timeouts, caller_timeout, arrived);
     access.await_step(AwaitedStep::Local(ReasonCode::FaultInjected));
     fault(&matched, &parts, &deadline, access).await?;
@@ -70,7 +91,8 @@ pub(super) async fn route_request(
         let server = table.auth_server(&matched, route).ok_or_else(no_route)?;
         let left = deadline.remaining(Instant::now()).unwrap_or(Duration::MAX);
         tracing::debug!(%server, "asking the authorization server");
-        let check = Box::pin(timeout(left, context.authorize(spec, server, &mut parts, &mut body)));
+        let check = context.authorize(spec, server, &route.service, &mut parts, &mut body);
+        let check = Box::pin(timeout(left, check));
         let text = "the request's timeout expired during the route's externalAuth";
         check.await.map_err(|_| LocalResponse::new(ReasonCode::RequestTimeout, &text))??;
     }
@@ -87,7 +109,7 @@ pub(super) async fn route_request(
     routed.matched.edit_request(&mut parts)?;
     routed.session = affinity.and_then(|affinity| {
         let hash = |source: &[u8]| session_hash(&affinity, &parts.headers, source);
-        match context.client {
+        match context.client() {
             None => hash(&context.instance.0.to_be_bytes()),
             Some(ip) => hash(ip.to_string().as_bytes()),
         }
@@ -105,10 +127,16 @@ pub(super) async fn route_request(
 }
 
 impl RouteContext<'_> {
+    /// The client of an ingress.
+    fn client(&self) -> Option<IpAddr> {
+        self.outside.and(self.from).map(|from| from.ip())
+    }
+
     async fn authorize(
         &mut self,
         spec: &ExternalAuth,
         server: OutboundRoute,
+        service: &ServiceName,
         parts: &mut request::Parts,
         body: &mut AppBody,
     ) -> Result<(), LocalResponse> {
@@ -121,40 +149,38 @@ impl RouteContext<'_> {
             copy = buffer(body, limit).await?;
         }
         let own = || self.authorizer.streams.identity();
-        let caller = &self.client.map_or_else(own, SpiffeId::unauthenticated);
-        let subject = AuthSubject { parts, caller, body: copy, depth: 0 };
+        let caller = &self.client().map_or_else(own, SpiffeId::unauthenticated);
+        let subject = AuthSubject {
+            parts,
+            caller,
+            source: self.from,
+            destination: self.outside.and_then(|client| client.tcp.local_addr().ok()),
+            service: Some(service),
+            body: copy,
+            depth: 0,
+        };
         let edits = self.authorizer.check(spec, server, subject).await?;
         edits.apply(&mut parts.headers);
+        if let Some(target) = edits.target(&parts.uri) {
+            let mut uri = parts.uri.clone().into_parts();
+            uri.path_and_query = Some(target);
+            parts.uri = Uri::from_parts(uri).map_err(|error| unavailable(spec, &error))?;
+        }
+        self.effects.for_client = edits.for_client;
         Ok(())
     }
 }
 
 /// Reads `body` within [`BUFFER_TIMEOUT`], and replaces it with a copy.
 async fn buffer(body: &mut AppBody, limit: usize) -> Result<Bytes, LocalResponse> {
-    timeout(BUFFER_TIMEOUT, copy_body(body, limit)).await.map_err(|_| {
+    let Ok(copy) = timeout(BUFFER_TIMEOUT, copy_body(body, limit)).await else {
         let text = format!("the route's externalAuth needs the body within {BUFFER_TIMEOUT:?}");
-        LocalResponse::new(ReasonCode::RequestTimeout, &text)
-    })?
-}
-
-async fn copy_body(body: &mut AppBody, limit: usize) -> Result<Bytes, LocalResponse> {
-    let mut data = Vec::new();
-    let mut trailers = None;
-    while let Some(frame) = body.frame().await {
-        match frame.map_err(|error| LocalResponse::new(ReasonCode::BadRequest, &error))?.into_data()
-        {
-            Ok(more) if data.len() + more.len() <= limit => data.extend_from_slice(&more),
-            Ok(_) => {
-                let text = format!("the route's externalAuth takes bodies of up to {limit} bytes");
-                return Err(LocalResponse::new(ReasonCode::BodyTooLarge, &text));
-            }
-            Err(frame) => trailers = frame.into_trailers().ok().map(Ok),
-        }
-    }
-    let data = Bytes::from(data);
-    let copy = Full::new(data.clone()).with_trailers(std::future::ready(trailers));
-    *body = copy.map_err(|never| match never {}).boxed();
-    Ok(data)
+        return Err(LocalResponse::new(ReasonCode::RequestTimeout, &text));
+    };
+    copy?.ok_or_else(|| {
+        let text = format!("the route's externalAuth takes bodies of up to {limit} bytes");
+        LocalResponse::new(ReasonCode::BodyTooLarge, &text)
+    })
 }
 
 /// Injects the rule's delay and abort faults.

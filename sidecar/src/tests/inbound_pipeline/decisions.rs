@@ -213,6 +213,7 @@ async fn start_upload(world: &World, url: &str) -> (StreamHalves, DataMessage) {
         trace: None,
         deadline_ms: 0,
         member_of: None,
+        client: None,
     };
     let request = Request::post(url).version(Version::HTTP_2).body(text("unsent"));
     let head = RequestHead::of(&mut request.unwrap()).unwrap();

@@ -219,6 +219,7 @@ impl Rule {
     fn matches(&self, via: Via, facts: [Fact; 3]) -> bool {
         let is_from = match (self.from, via) {
             (Source::Anyone, _) => true,
+            (Source::Network, Via::Ingress) => !self.allows,
             (Source::Network, _) => via == Via::NoSidecar,
             // it could be any workload
             (Source::Account(_), Via::NoSidecar) => !self.allows,

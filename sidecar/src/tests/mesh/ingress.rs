@@ -2,7 +2,7 @@
 
 use super::{Node, Pod, application};
 use crate::config::{IngressConfig, IngressProtocol};
-use crate::ingress::{HostTable, HostTarget, IngressLimits, IngressPort};
+use crate::ingress::{HostTable, HostTarget, IngressLimits, IngressPort, ListenerTls};
 use crate::outbound::IngressListener;
 use crate::routing::OutboundRoute;
 use causeway_identity::{ServerRule, client_config};
@@ -30,7 +30,9 @@ impl Ingress {
         let mut node = pod.neighbour(9, "edge", "preconnect = false").await;
         node.stop_accepting().await;
         node.outbound.attach_ingress(node.inbound.local_ingress());
-        node.inbound.app.set_backends(&[((backend(), 80), vec![server])].into());
+        let entry = serde_json::json!({ "service": backend(), "port": 80, "addresses": [server] });
+        let backends = [((backend(), 80), serde_json::from_value(entry).unwrap())].into();
+        node.inbound.app.set_backends(&backends, &|_| unreachable!("it is outside the mesh"));
         let mut offer = pod.cluster.offer("edge");
         offer.endpoints = vec![pod.cluster.endpoint(9)];
         node.learns(vec![offer]);
@@ -79,11 +81,12 @@ async fn listen(node: &Node, protocol: IngressProtocol) -> SocketAddr {
     let settings = IngressConfig::load(Some(file.path()), Default::default()).unwrap().ingress;
     let route = OutboundRoute::new(backend(), PortKey::tcp(80), node.view.subscribe());
     let target = HostTarget { protocol, route, assigned: None };
+    let tls = Arc::new(ListenerTls::new(Arc::default(), None).unwrap());
     let port = Arc::new(IngressPort {
         limits: IngressLimits::new(&settings),
         settings: Arc::new(settings),
         hosts: Arc::new(HostTable::new([(None, target)].into_iter())).into(),
-        tls: (protocol != IngressProtocol::Http).then(|| Arc::clone(&node.tls).into()),
+        tls: protocol.has_tls().then(|| Arc::new(tls.into())),
     });
     let (socket, addr) = application().await;
     let listener = Arc::new(IngressListener { proxy: Arc::clone(&node.outbound), port });

@@ -168,3 +168,18 @@ fn old_and_new_tokens_work_after_the_root_is_renewed_with_its_key() {
     mesh.sidecar(&iad, "new").start();
     mesh.sidecar(&iad, "old").token(&token).start();
 }
+
+#[test]
+fn a_chain_with_p_521_and_a_subject_from_active_directory_signs() {
+    let mesh = Mesh::new("company-subjects");
+    let Some(pki) = Pki::new(&mesh) else { return };
+    let tier = pki.sign(&pki.issuing, "ecparam -genkey -name secp521r1", 99, CA);
+    let extensions = format!("{CA}\nsubjectAltName=URI:spiffe://iad.example.com");
+    let issued = pki.sign_as("/DC=test/DC=corp/OU=IT/OU=Mesh/CN=CA", &tier, EC, 9, &extensions);
+    let iad = pki.cluster("iad", &issued).start();
+    let app = Service::http("app");
+    let _server = mesh.sidecar(&iad, "server").serve(SERVICES[0], app.addr()).start();
+    let client = mesh.sidecar(&iad, "client").listen(SERVICES[0]).start();
+    assert_eq!(get(client.addr(SERVICES[0]), "/").unwrap().text(), "app");
+    pki.verify(&client.state_dir.join("identity.pem"), &issued);
+}

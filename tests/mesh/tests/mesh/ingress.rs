@@ -1,13 +1,20 @@
 //! `causeway ingress` with real clients. Needs OpenSSL 3, curl and h2load.
 
 mod assigned;
+mod bodies;
 mod browser;
+mod clients;
 mod external_auth;
 mod failover;
 mod fixture;
+mod like_nginx;
+mod listeners;
+mod nginx;
 mod outages;
+mod paths;
 mod sessions;
 mod slow_clients;
+mod website;
 
 use crate::company_ca::pki::{EC, RSA};
 use causeway_test_mesh::{Process, SOON, Service, wait_until};
@@ -92,6 +99,9 @@ fn routes_choose_backends_for_a_name_that_nothing_serves() {
         );
         assert_has(&edge.curl(&format!("--path-as-is {client}/web/../admin")), &["no-route"]);
     }
+    wait_until(SOON, "the route is known to have an effect", || {
+        !edge.mesh.run(&["check", "--context", "iad"]).stdout.contains("no effect")
+    });
 }
 
 #[test]

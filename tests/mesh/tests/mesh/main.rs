@@ -79,6 +79,7 @@ mod many_services;
 mod membership;
 mod metrics;
 mod misspellings;
+mod moving_hosts;
 mod networks;
 mod open_loop;
 mod overflow;

@@ -110,6 +110,7 @@ async fn ask(connection: &Connection, service: &str, port: u16) -> StreamAnswer 
         trace: None,
         deadline_ms: 0,
         member_of: None,
+        client: None,
     };
     let mut writer = FrameWriter::new(send);
     writer.send(&DataMessage::from(header)).await.unwrap();

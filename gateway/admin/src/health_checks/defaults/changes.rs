@@ -3,7 +3,7 @@
 use crate::ingress_backends::ingress_backends;
 use causeway_gateway_state::GatewayState;
 use causeway_model::route::{ExternalAuth, RouteRule};
-use causeway_model::{AccessMode, Defaults};
+use causeway_model::{AccessAction, AccessMode, AccessRule, Defaults};
 use std::collections::BTreeSet;
 
 /// A change to documented behavior.
@@ -167,7 +167,42 @@ pub(super) const CHANGES: &[DefaultsChange] = &[
         preparation: "to keep teams from the admin API, empty the chart value teamAccess.groups",
         affected: None,
     },
+    DefaultsChange {
+        since: Defaults::V0_3,
+        name: "request paths",
+        effect: "routes and policies accept paths such as /a%2Fb, and applications get a path as \
+            it was sent, unless the rules treat its readings differently",
+        preparation: "check that authorization servers decode %2F if their applications do",
+        affected: None,
+    },
+    DefaultsChange {
+        since: Defaults::V0_3,
+        name: "clients of an ingress",
+        effect: "deny rules for private networks, or for all addresses, also apply to the clients \
+            of an ingress, and their requests get x-forwarded-host and x-forwarded-port",
+        preparation: "check that such rules do not cover your users or load balancers",
+        affected: Some(policies_that_deny_networks),
+    },
+    DefaultsChange {
+        since: Defaults::V0_3,
+        name: "NodePort Gateways",
+        effect: "their status has the addresses of their pods' nodes, instead of the ClusterIP",
+        preparation: "review what external-dns publishes for them",
+        affected: None,
+    },
 ];
+
+fn policies_that_deny_networks(state: &GatewayState) -> BTreeSet<String> {
+    let denies_network = |rule: &AccessRule| {
+        let mut callers = rule.from.as_deref().unwrap_or_default().iter();
+        rule.action == AccessAction::Deny
+            && callers.any(|caller| caller.cidr().is_some() && !caller.has_identity())
+    };
+    let catalog = state.replica.catalog();
+    let policies = catalog.access_policies_after(None);
+    let denying = policies.filter(|(_, policy)| policy.rules().iter().any(denies_network));
+    denying.map(|(name, _)| format!("access policy {name}")).collect()
+}
 
 fn services_that_are_also_imported(state: &GatewayState) -> BTreeSet<String> {
     let catalog = state.replica.catalog();

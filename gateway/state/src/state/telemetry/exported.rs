@@ -119,7 +119,8 @@ fn decide(
     };
     let headers = HeaderMap::new();
     let claims = Claims::new();
-    let request = AccessRequest::new(&method, &uri, &headers, &claims);
+    let request =
+        AccessRequest::new(&method, &uri, &headers, &claims).with_defaults(policy.defaults());
     Ok(explain_access(&policy, &caller, &call.service, &Operation::Request { port, request }))
 }
 

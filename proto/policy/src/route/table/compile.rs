@@ -1,6 +1,6 @@
 //! Compiles routes into a route table.
 
-use super::lookup::changes_path;
+use super::readings::changes_path;
 use super::{HostRoutes, RouteCandidate, RouteTable};
 use crate::route::compiler::{CompileError, RouteCompiler};
 use crate::route::matcher::RequestMatcher;

@@ -1,98 +1,107 @@
 //! Route lookup with path normalization and CORS preflight handling.
 
-use super::{HostRoutes, MatchInput, MatchedRoute, RouteCandidate, RouteTable, cors, host_key};
-use causeway_model::{RequestPath, RequestPathError};
-use http::uri::PathAndQuery;
+use super::readings::changes_path;
+use super::{MatchInput, MatchedRoute, RouteTable, cors};
+use crate::route::rewrite::with_query;
+use causeway_model::{Defaults, PathReadings, RequestPath, RequestPathError};
 use http::{Method, Uri, request};
 use std::mem;
 
 impl RouteTable {
-    /// Finds the rule for a request. If any rule uses paths, the path is normalized in place, so
-    /// that the matched path is the forwarded path. A path that cannot be normalized stays
-    /// unchanged and only matches rules for all paths.
+    /// Whether a rule or an authorization server decides by the path.
+    pub fn reads_paths(&self) -> bool {
+        self.uses_paths || self.has_external_auth
+    }
+
+    /// Finds the rule for a request by the normal form of its path. That replaces the path if the
+    /// rules could otherwise be bypassed; before `defaults` 0.3, whenever a rule uses paths.
     ///
     /// # Errors
-    /// The path cannot be normalized, and no rule matches without using it. Or the application
-    /// could read it as one that needs external authorization.
+    /// The application could read the path as one that the rules treat differently.
     pub fn find(
         &self,
         parts: &mut request::Parts,
+        defaults: Defaults,
     ) -> Result<Option<MatchedRoute>, RequestPathError> {
-        let Some(method) = cors::preflight_method(parts) else { return self.find_by_method(parts) };
+        let Some(method) = cors::preflight_method(parts) else {
+            return self.find_by_method(parts, defaults);
+        };
         // Match a preflight request by the method of the request that will follow it.
         let own = mem::replace(&mut parts.method, method);
-        let found = self.find_by_method(parts);
+        let found = self.find_by_method(parts, defaults);
         parts.method = own;
         match found {
             Ok(Some(chosen)) if chosen.rule.spec().filters.cors.is_some() => Ok(Some(chosen)),
-            _ => self.find_by_method(parts),
+            _ => self.find_by_method(parts, defaults),
         }
     }
 
     fn find_by_method(
         &self,
         parts: &mut request::Parts,
+        defaults: Defaults,
     ) -> Result<Option<MatchedRoute>, RequestPathError> {
-        let path = parts.uri.path();
-        if parts.method == Method::CONNECT || path == "*" || !self.uses_paths {
+        if parts.method == Method::CONNECT || parts.uri.path() == "*" || !self.uses_paths {
             return Ok(self.match_request(parts));
         }
-        match RequestPath::parse(path) {
+        match defaults {
+            Defaults::V0_2 => self.find_strictly(parts),
+            Defaults::V0_3 => self.find_by_readings(parts),
+        }
+    }
+
+    fn find_by_readings(
+        &self,
+        parts: &mut request::Parts,
+    ) -> Result<Option<MatchedRoute>, RequestPathError> {
+        let sent = parts.uri.path();
+        let normal = PathReadings::of_normal_form(sent)?;
+        let request = MatchInput::new(parts);
+        let chosen = self.candidate_among(&request, normal.normal().as_str(), |_| true);
+        self.check_readings(&request, chosen, &normal)?;
+        let is_harmless = |sent: &str| {
+            // a rewrite takes its parts from the path that is forwarded
+            chosen.is_none_or(|one| !changes_path(&one.rule) || one.matcher.matches(&request, sent))
+                && PathReadings::of(sent)
+                    .is_ok_and(|all| self.check_readings(&request, chosen, &all).is_ok())
+        };
+        if normal.normal().as_str() != sent && !is_harmless(sent) {
+            set_path(parts, normal.normal())?;
+        }
+        Ok(chosen.map(MatchedRoute::of))
+    }
+
+    /// A path with several readings stays unchanged, and only matches rules for all paths.
+    fn find_strictly(
+        &self,
+        parts: &mut request::Parts,
+    ) -> Result<Option<MatchedRoute>, RequestPathError> {
+        match RequestPath::parse(parts.uri.path()) {
             Ok(normal) => {
-                if normal.as_str() != path {
-                    parts.uri = with_path(&parts.uri, normal.as_str())
-                        .ok_or(RequestPathError::Forbidden)?;
+                if normal.as_str() != parts.uri.path() {
+                    set_path(parts, &normal)?;
                 }
-                let chosen = self.match_request(parts);
-                let is_open =
-                    chosen.as_ref().is_some_and(|matched| matched.rule.auth_server().is_none());
                 let request = MatchInput::new(parts);
-                let resembles = |candidate: &RouteCandidate| {
-                    candidate.matcher.matches_only_leniently(&request, &normal)
-                };
-                match is_open && self.any_protected(parts, resembles) {
-                    true => Err(RequestPathError::ResemblesProtected),
-                    false => Ok(chosen),
-                }
+                let chosen = self.candidate_among(&request, normal.as_str(), |_| true);
+                self.check_readings(&request, chosen, &normal.into())?;
+                Ok(chosen.map(MatchedRoute::of))
             }
             // the application could read it as a path of the rule with the authorization
             Err(bad) if self.any_protected(parts, |_| true) => Err(bad),
             Err(bad) => {
                 let chosen = self.match_request_among(parts, |matcher| matcher.matches_all_paths());
-                let chosen = chosen.filter(|chosen| !chosen.changes_path());
+                let chosen = chosen.filter(|chosen| !changes_path(&chosen.rule));
                 chosen.map(Some).ok_or(bad)
             }
         }
     }
-
-    /// Whether `test` holds for a rule with external authorization for the request's host.
-    fn any_protected(
-        &self,
-        parts: &request::Parts,
-        test: impl Fn(&RouteCandidate) -> bool,
-    ) -> bool {
-        self.has_external_auth
-            && self.routes_for(&host_key(parts)).flat_map(HostRoutes::protected).any(test)
-    }
 }
 
-impl MatchedRoute {
-    fn changes_path(&self) -> bool {
-        changes_path(&self.rule)
-    }
-}
-
-pub(super) fn changes_path(rule: &super::CompiledRule) -> bool {
-    rule.spec().path_modifiers().next().is_some()
-}
-
-/// Replaces the path of `uri`.
-fn with_path(uri: &Uri, path: &str) -> Option<Uri> {
-    let mut parts = uri.clone().into_parts();
-    let text = match uri.query() {
-        Some(query) => format!("{path}?{query}"),
-        None => path.to_owned(),
-    };
-    parts.path_and_query = Some(PathAndQuery::try_from(text).ok()?);
-    Uri::from_parts(parts).ok()
+/// Replaces the path and keeps the query.
+fn set_path(parts: &mut request::Parts, path: &RequestPath) -> Result<(), RequestPathError> {
+    let mut uri = parts.uri.clone().into_parts();
+    let text = with_query(path.to_string(), &parts.uri);
+    uri.path_and_query = Some(text.try_into().map_err(|_| RequestPathError::Forbidden)?);
+    parts.uri = Uri::from_parts(uri).map_err(|_| RequestPathError::Forbidden)?;
+    Ok(())
 }

@@ -429,7 +429,7 @@ fn a_backend_has_filters_of_its_own() {
         (0.9, "new.shop", "/new/b", "backend", Some("backend"), 1),
     ] {
         let mut parts = request("GET /a/b", &[]);
-        let mut chosen = routes.find(&mut parts).unwrap().unwrap();
+        let mut chosen = routes.find(&mut parts, Default::default()).unwrap().unwrap();
         assert_eq!(chosen.pick(random).unwrap().service.to_string(), name);
         assert_eq!(chosen.mirrors(|| 0.0).count(), copies);
         chosen.edit_request(&mut parts).unwrap();
@@ -470,7 +470,7 @@ fn a_cors_preflight_uses_the_rule_of_the_actual_request() {
     let asks = [("origin", "https://web.example"), ("access-control-request-method", "PUT")];
     let find = |line: &str, headers: &[(&str, &str)]| {
         let mut parts = request(line, headers);
-        let chosen = routes.find(&mut parts).unwrap().unwrap();
+        let chosen = routes.find(&mut parts, Default::default()).unwrap().unwrap();
         assert_eq!(parts.method.as_str(), line.split(' ').next().unwrap());
         (chosen.preflight(&parts).map(|fields| fields.len()), parts, chosen)
     };

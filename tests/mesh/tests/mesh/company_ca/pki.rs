@@ -46,14 +46,25 @@ impl Pki {
     }
 
     pub(crate) fn sign(&self, by: &Issued, key: &str, days: u32, extensions: &str) -> Issued {
+        let depth = by.chain.replace(&self.root, "").matches("BEGIN").count();
+        self.sign_as(&format!("/CN=Level{depth}"), by, key, days, extensions)
+    }
+
+    pub(crate) fn sign_as(
+        &self,
+        subject: &str,
+        by: &Issued,
+        key: &str,
+        days: u32,
+        extensions: &str,
+    ) -> Issued {
         let key = openssl(&self.mesh, key);
         for (file, text) in
             [("key", &*key), ("by.crt", &by.chain), ("by.key", &by.key), ("ext", extensions)]
         {
             fs::write(self.mesh.path(file), text).unwrap();
         }
-        let depth = by.chain.replace(&self.root, "").matches("BEGIN").count();
-        openssl(&self.mesh, &format!("req -new -key key -subj /CN=Level{depth} -out csr"));
+        openssl(&self.mesh, &format!("req -new -key key -subj {subject} -out csr"));
         let sign = format!("x509 -req -in csr -CA by.crt -CAkey by.key -days {days} -extfile ext");
         Issued { chain: openssl(&self.mesh, &sign) + &by.chain.replace(&self.root, ""), key }
     }

@@ -20,6 +20,7 @@ fn authorization_server() -> Service {
                 if head.contains(" /check/") { header("authorization: ") } else { None };
             let response = match authorization {
                 Some("good") => &format!("200 OK\r\nx-user: ann{body}\r\nx-private: 1"),
+                Some("renew") => "200 OK\r\nset-cookie: a=1\r\nset-cookie: b=2",
                 Some("error") => "500 Error",
                 Some("empty") => "204 No Content",
                 Some("crash") => return Ok(()),
@@ -47,6 +48,7 @@ fn check(name: &str, configure: fn(&Edge), more: fn(&Edge, &str)) {
         let seen = call("good -H x-user:forged -H x_user:forged -H x-role:forged");
         assert_has(&seen, &["GET /x ", "x-user: ann\n"]);
         assert!(!seen.contains("forged") && !seen.contains("x-private"), "{seen}");
+        assert_has(&call("renew"), &["set-cookie: a=1\nset-cookie: b=2\n", "\n\nGET /x "]);
         assert_has(&call("bad"), &[" 302", "location: /login", "auth-denied"]);
         assert_has(&call("empty"), &[" 403", "auth-denied"]);
         for failure in ["error", "crash"] {
@@ -114,4 +116,24 @@ fn a_policy_for_the_cluster_covers_a_later_namespace() {
     assert_has(&edge.curl("a.test:8080"), &[" 403"]);
     edge.apply("AccessPolicy", "{ service: '*.shop' }");
     wait_until(SOON, "the service is open", || edge.curl("a.test:8080").ends_with("later"));
+}
+
+#[test]
+fn a_server_that_lists_the_uri_header_is_called_at_a_fixed_path() {
+    let Some(mut edge) = Edge::new("auth-fixed-path", "curl") else { return };
+    crate::defaults::restart_with(&mut edge.iad.gateways[0], Some("0.3"));
+    let app = reflector();
+    // denies, with the request as the reason
+    let auth = Service::tcp(|mut tcp| {
+        let head = read_head(&mut tcp)?;
+        write!(tcp, "HTTP/1.1 401 No\r\nconnection: close\r\n\r\n{head}")
+    });
+    let _sidecars = [edge.serve(WEB, &app), edge.serve("auth.shop:80", &auth)];
+    let server =
+        SERVER.replace("allowedResponse", "allowedHeaders: [x-forwarded-uri], allowedResponse");
+    edge.set_rule(&format!("{{ filters: [{{ externalAuth: {{ {server} }} }}] }}"));
+    let _ingress = edge.start(&[], "--http IP:8080=web.shop:80 --trusted-proxy 127.0.0.1/32");
+    let seen = edge.curl("-H x-forwarded-uri:/forged a.test:8080/a%2F%2Fb?c");
+    assert_has(&seen, &["GET /check HTTP", "x-forwarded-uri: /a%2F%2Fb?c\n"]);
+    assert!(!seen.contains("forged"), "{seen}");
 }

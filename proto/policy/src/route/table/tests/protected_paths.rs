@@ -1,6 +1,7 @@
 //! Other spellings of a path must not lead around external authorization.
 
 use super::*;
+use causeway_model::Defaults;
 
 #[test]
 fn only_hosts_with_authorization_refuse_ambiguous_paths() {
@@ -24,9 +25,11 @@ fn only_hosts_with_authorization_refuse_ambiguous_paths() {
         ("b.test/ADMIN", Some("r1.shop/0")),
         ("b.test/admin%2Fusers", Some("r1.shop/0")),
     ] {
-        let found =
-            table.as_ref().unwrap().find(&mut request(&format!("GET http://{target}"), &[]));
-        let rule = found.ok().map(|found| found.unwrap().rule.id().to_string());
-        assert_eq!(rule.as_deref(), expected, "{target}");
+        for defaults in [Defaults::V0_2, Defaults::V0_3] {
+            let mut request = request(&format!("GET http://{target}"), &[]);
+            let found = table.as_ref().unwrap().find(&mut request, defaults);
+            let rule = found.ok().map(|found| found.unwrap().rule.id().to_string());
+            assert_eq!(rule.as_deref(), expected, "{target} with {defaults:?}");
+        }
     }
 }
