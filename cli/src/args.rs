@@ -1,22 +1,34 @@
 //! Top-level command line definition and dispatch.
 
+mod command_groups;
+
+pub(crate) use command_groups::with_grouped_help;
+
 use crate::{commands, demo};
 use anyhow::Result;
 use clap::{CommandFactory, Parser, Subcommand};
 use std::process::ExitCode;
 
-const AFTER_HELP: &str = "Start here:\n  causeway demo             run two linked clusters \
-    locally\n  causeway check            check the setup and suggest fixes\n  \
-    causeway diagnose         find out what is broken or slow\n  \
-    causeway dashboard        see services and traffic in a browser\n  causeway COMMAND \
-    --help   show flags, defaults and examples\n\nSelecting a cluster:\n  --context NAME, else \
-    $CAUSEWAY_CONTEXT, else the only existing context\n  --admin URL --credential FILE, for a \
-    cluster without a context\n  --kube-context CONTEXT, for a cluster on Kubernetes\n\n\
-    On its first start, `causeway gateway` writes a context to $CAUSEWAY_CONTEXT_DIR, \
-    else $XDG_CONFIG_HOME/causeway/contexts, else ~/.config/causeway/contexts.\n\nValues:\n  \
-    durations need a unit: 15s, 10m, 24h\n  addresses are IP:PORT, for IPv6 [::]:7443\n  services \
-    are SERVICE.NAMESPACE, for example payments.shop\n\nExit codes:\n  0 success\n  1 failure; the \
-    cause and suggested fixes are on standard error\n  2 invalid command line";
+const AFTER_HELP: &str = "\
+Start with `causeway demo`. `causeway COMMAND --help` shows flags, defaults and examples.
+
+Selecting a cluster:
+  --context NAME, else $CAUSEWAY_CONTEXT, else the only existing context
+  --admin URL --credential FILE, for a cluster without a context
+  --kube-context CONTEXT, for a cluster on Kubernetes
+
+On its first start, `causeway gateway` writes a context to $CAUSEWAY_CONTEXT_DIR, else \
+$XDG_CONFIG_HOME/causeway/contexts, else ~/.config/causeway/contexts.
+
+Values:
+  durations need a unit: 15s, 10m, 24h
+  addresses are IP:PORT, for IPv6 [::]:7443
+  services are SERVICE.NAMESPACE, for example payments.shop
+
+Exit codes:
+  0 success
+  1 failure; the cause and suggested fixes are on standard error
+  2 invalid command line";
 
 /// Connects services across clusters into one mesh over QUIC, encrypted end to end.
 #[derive(Debug, Parser)]

@@ -36,7 +36,7 @@ fn main() -> ExitCode {
 }
 
 fn parse_arguments() -> Result<CausewayCli, clap::Error> {
-    let mut matches = CausewayCli::command().try_get_matches()?;
+    let mut matches = args::with_grouped_help(CausewayCli::command()).try_get_matches()?;
     kube::note_namespace(&matches);
     CausewayCli::from_arg_matches_mut(&mut matches)
         .map_err(|error| error.format(&mut CausewayCli::command()))

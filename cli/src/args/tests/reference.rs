@@ -1,6 +1,7 @@
 //! Generates docs/reference/cli.md from the definitions that `--help` uses.
 
 use crate::args::CausewayCli;
+use crate::args::command_groups::GROUPS;
 use clap::{Arg, Command, CommandFactory};
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/cli.md");
@@ -47,13 +48,10 @@ fn add_subcommands(parent: &Command, level: &str, shared: &[&Arg], parts: &mut V
 
 /// The paragraphs about one command.
 fn describe(command: &Command, shared: &[&Arg]) -> Vec<String> {
-    let about = |command: &Command| markdown(&command.get_about().unwrap().to_string());
     let usage = command.clone().render_usage();
     let mut parts = vec![about(command) + ".", format!("```text\n{usage}\n```")];
     parts.extend(command.get_visible_aliases().map(|alias| format!("Alias: `{alias}`.")));
-    let rows = subcommands(command)
-        .map(|(name, sub)| format!("[`{name}`](#{}) | {}", name.replace(' ', "-"), about(sub)));
-    parts.extend(table("Command", rows));
+    parts.extend(command_tables(command));
     let shown = command.get_arguments().filter(|arg| !arg.is_hide_set() && arg.get_id() != "help");
     let is_process = matches!(command.get_name(), "gateway" | "sidecar");
     let settings = if is_process { super::setting_flags(command.get_name()) } else { [].into() };
@@ -77,6 +75,27 @@ fn describe(command: &Command, shared: &[&Arg]) -> Vec<String> {
         None => markdown(text),
     }));
     parts
+}
+
+fn about(command: &Command) -> String {
+    markdown(&command.get_about().unwrap().to_string())
+}
+
+/// The subcommands of `parent`, grouped as in its help.
+fn command_tables(parent: &Command) -> Vec<String> {
+    let row = |command: &Command| {
+        let name = command.get_bin_name().unwrap();
+        format!("[`{name}`](#{}) | {}", name.replace(' ', "-"), about(command))
+    };
+    if parent.get_name() != "causeway" {
+        let rows = subcommands(parent).map(|(_, command)| row(command));
+        return Vec::from_iter(table("Command", rows));
+    }
+    let tables = GROUPS.iter().filter_map(|group| {
+        let rows = group.names.iter().map(|name| row(parent.find_subcommand(name).unwrap()));
+        table(&format!("Commands to {}", group.task), rows)
+    });
+    tables.collect()
 }
 
 fn argument_table(arguments: &[&Arg]) -> Option<String> {

@@ -37,7 +37,7 @@ fn add_command(mesh: &Mesh, command: &[&str], interface: &mut Interface) {
         let indent = line.len() - text.len();
         if indent == 0 {
             section = line;
-        } else if section == "Commands:" && indent == 2 {
+        } else if section.starts_with("Commands") && indent == 2 {
             let subcommand = first_word(line).unwrap();
             if subcommand != "help" {
                 add_command(mesh, &[command, &[subcommand]].concat(), interface);
