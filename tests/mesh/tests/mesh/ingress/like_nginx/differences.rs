@@ -28,17 +28,15 @@ impl Observed {
         for part in self.response.differences(&other.response) {
             kinds.push(format!("response: {part}"));
         }
-        if self.header_names() != other.header_names() && kinds.is_empty() {
+        if self.has_capitalized_names() != other.has_capitalized_names() {
             kinds.push("the case of header names".to_owned());
         }
         kinds
     }
 
-    fn header_names(&self) -> Vec<&str> {
-        let headers = self.request.headers.iter().chain(&self.response.headers);
-        let mut names: Vec<_> = headers.map(|(name, _)| name.as_str()).collect();
-        names.sort_unstable();
-        names
+    fn has_capitalized_names(&self) -> bool {
+        let mut headers = self.request.headers.iter().chain(&self.response.headers);
+        headers.any(|(name, _)| name.contains(char::is_uppercase))
     }
 }
 
