@@ -17,6 +17,9 @@ use std::time::Instant;
 const IN_USE_MS: u64 = 100;
 /// Covers the pauses between a connection's retransmissions in the first seconds of an outage.
 const RECENT_USE_MS: u64 = 2_000;
+/// How long a packet from a direct peer makes probes unnecessary, in milliseconds. Longer than the
+/// delay of the ACK for it.
+const ARRIVAL_VALID_MS: u64 = 30;
 /// The largest packet that may be only a keep-alive or its acknowledgment, in bytes.
 const MAX_KEEP_ALIVE_BYTES: usize = 80;
 
@@ -41,6 +44,8 @@ pub(super) struct NextHop {
     last_sent: AtomicU64,
     /// The same without packets that may be keep-alives.
     last_busy: AtomicU64,
+    /// When the last packet of a direct peer arrived. Probes do not count.
+    last_arrival: AtomicU64,
     /// Whether the last probe announced the idle interval, and whether the last reply accepted it.
     announced_idle: AtomicBool,
     accepts_idle: AtomicBool,
@@ -65,6 +70,7 @@ impl NextHop {
             alive: AtomicBool::new(false),
             last_sent: AtomicU64::new(0),
             last_busy: AtomicU64::new(0),
+            last_arrival: AtomicU64::new(0),
             announced_idle: AtomicBool::new(false),
             accepts_idle: AtomicBool::new(false),
             last_answer: AtomicU64::new(0),
@@ -125,10 +131,25 @@ impl NextHop {
     #[inline]
     pub(super) fn touch(&self, clock: u64, bytes: usize) -> bool {
         let previous = self.last_sent.swap(clock, Ordering::Relaxed);
+        let arrival = self.last_arrival.load(Ordering::Relaxed);
+        if arrival != 0 && clock.saturating_sub(arrival) <= ARRIVAL_VALID_MS {
+            return false;
+        }
         if bytes <= MAX_KEEP_ALIVE_BYTES && !is_within_use(previous, clock) {
             return self.request_probe(clock);
         }
         !is_within_use(self.last_busy.swap(clock, Ordering::Relaxed), clock)
+    }
+
+    /// Records a packet from a direct peer, which suspends continuous probing. Under a light load,
+    /// probes would wake both sidecars as often as requests do.
+    ///
+    /// If only our packets are lost, the peer gets none, so it probes and then sends through a
+    /// gateway. That ends the arrivals here.
+    #[inline]
+    pub(super) fn record_arrival(&self, clock: u64) {
+        self.last_arrival.store(clock, Ordering::Relaxed);
+        self.last_busy.store(0, Ordering::Relaxed);
     }
 
     /// Requests one probe, unless probing is continuous. Returns whether it did.
@@ -279,6 +300,20 @@ mod tests {
         assert!(link.touch(1, 200));
         assert!(!link.touch(50, 200) && link.in_use(150));
         assert!(!link.in_use(151) && link.touch(151, 200));
+    }
+
+    #[test]
+    fn a_direct_path_is_probed_only_while_nothing_arrives() {
+        let peer = NextHopKind::Direct { workload: WorkloadId(1), key: [0; 32] };
+        let hop = NextHop::new(peer, "127.0.0.1:1".parse().unwrap());
+        assert!(hop.touch(1000, 200) && hop.is_busy(1000));
+        for clock in (1001..2000).step_by(25) {
+            hop.record_arrival(clock);
+            assert!(!hop.touch(clock + 24, 200) && !hop.is_busy(clock + 24));
+            assert!(hop.in_use(clock + 24));
+        }
+        // a retransmission
+        assert!(hop.touch(2030, 200) && hop.is_busy(2030));
     }
 
     #[test]

@@ -360,6 +360,9 @@ impl Inner {
             self.metrics.received_datagrams.inc_by(meta.len.div_ceil(meta.stride.max(1)) as u64);
             self.metrics.received_bytes.inc_by(meta.len as u64);
             self.count_cross_zone(hop, meta.len);
+            if hop.is_direct() {
+                hop.record_arrival(clock);
+            }
         }
         meta.addr = virtual_addr();
         meta.dst_ip = None;
