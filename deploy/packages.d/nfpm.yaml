@@ -43,6 +43,7 @@ contents:
   - { src: "deploy/examples/*", dst: /usr/share/doc/causeway/examples/ }
   - { src: README.md, dst: /usr/share/doc/causeway/README.md }
   - { src: "docs/*.md", dst: /usr/share/doc/causeway/docs/ }
+  - { src: "docs/internals/*", dst: /usr/share/doc/causeway/docs/internals/ }
   - { src: "docs/reference/*", dst: /usr/share/doc/causeway/docs/reference/ }
   - { dst: /etc/causeway, type: dir, file_info: { mode: 0755 } }
 scripts:

@@ -1,6 +1,7 @@
 //! The statements of a federation that a cluster has accepted, and the members that they define.
 //!
-//! `docs/federation-protocol.md` explains the rules. The caller verifies IDs and signatures.
+//! `docs/internals/federation-protocol.md` explains the rules. The caller verifies IDs and
+//! signatures.
 
 mod drafts;
 mod member;

@@ -21,7 +21,12 @@ const WIDTH_EXEMPTIONS: &[&str] = &[
     "deploy/helm/causeway/definitions.yaml",
     "deploy/kubernetes/install.yaml",
     "docs/conformance/",
-    "docs/reference/",
+    "docs/reference/admin-api.md",
+    "docs/reference/chart-values.md",
+    "docs/reference/cli.md",
+    "docs/reference/configuration.md",
+    "docs/reference/documents.md",
+    "docs/reference/openapi.json",
     // Expected output.
     "/golden/",
     "kubernetes/istio/examples/expected/",

@@ -1,4 +1,4 @@
-//! Runs the commands in README.md and docs/*.md as a reader would, and checks the pages' layout.
+//! Runs the commands in README.md and docs/ as a reader would, and checks the pages' layout.
 //! CONTRIBUTING.md describes the syntax of the code blocks.
 
 mod chart_values;

@@ -15,9 +15,9 @@ use std::time::{Duration, Instant};
 const PAGES: [&str; 5] = [
     include_str!("../../../../docs/compression.md"),
     include_str!("../../../../docs/throughput.md"),
-    include_str!("../../../../docs/metrics.md"),
+    include_str!("../../../../docs/reference/metrics.md"),
     include_str!("../../../../docs/evacuation.md"),
-    include_str!("../../../../docs/traffic-metrics.md"),
+    include_str!("../../../../docs/reference/traffic-metrics.md"),
 ];
 
 /// Documented metrics that have no series until an event that this test does not cause.
@@ -157,7 +157,7 @@ fn the_documented_metrics_are_exposed_and_pushed_and_no_others() {
     });
     let undocumented = &found - &documented();
     let missing = &expected - &found;
-    assert!(undocumented.is_empty(), "add these to docs/metrics.md: {undocumented:#?}");
+    assert!(undocumented.is_empty(), "add these to docs/reference/metrics.md: {undocumented:#?}");
     assert!(missing.is_empty(), "documented, but not exposed: {missing:#?}");
     assert!(later.is_subset(&documented()));
 

@@ -25,7 +25,7 @@ pub(super) fn render(document: &Value) -> String {
          <!-- Generated: UPDATE_GOLDEN=1 cargo test -p causeway-gateway-admin openapi -->\n\n\
          {}\n\n\
          [openapi.json](openapi.json) describes the same in OpenAPI 3.1. See also\n\
-         [credentials](../credentials.md) and [limits](../admin-limits.md).\n\n\
+         [credentials](../credentials.md) and [limits](admin-limits.md).\n\n\
          ## Operations\n{}{sections}",
         text(&document["info"]["description"]),
         table(["Request", "Purpose", "Role"], index),

@@ -1,27 +1,11 @@
-//! Pages are short, are listed in the README, and have working links.
+//! Pages are short, are listed in the table of contents, and have working links.
 
-use super::page::{self, root};
+use super::page::{self, GENERATED, SUMMARY, markdown_files, root};
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 const MAX_LINES: usize = 149;
 const MAX_COLUMNS: usize = 100;
-
-/// All Markdown files below `directory`, except for build output and hidden directories.
-fn markdown_files(directory: &Path) -> Vec<PathBuf> {
-    let mut files = Vec::new();
-    for entry in fs::read_dir(directory).unwrap().map(Result::unwrap) {
-        let path = entry.path();
-        let name = entry.file_name().into_string().unwrap();
-        let is_skipped = ["target", "node_modules"].contains(&&*name) || name.starts_with('.');
-        if entry.file_type().unwrap().is_dir() && !is_skipped {
-            files.extend(markdown_files(&path));
-        } else if path.extension().is_some_and(|extension| extension == "md") {
-            files.push(path);
-        }
-    }
-    files
-}
 
 /// The text of a file outside its code blocks.
 fn prose(file: &Path) -> String {
@@ -38,20 +22,20 @@ fn anchors(file: &Path) -> Vec<String> {
 }
 
 #[test]
-fn pages_are_short_and_listed_in_the_readme() {
-    let readme = fs::read_to_string(root().join("README.md")).unwrap();
+fn pages_are_short_and_listed_in_the_summary() {
+    let summary = fs::read_to_string(root().join(SUMMARY)).unwrap();
     for path in page::paths() {
         let lines = fs::read_to_string(root().join(&path)).unwrap().lines().count();
         assert!(lines <= MAX_LINES, "{path} has {lines} lines: split it");
-        let is_listed = path == "README.md" || readme.contains(&format!("]({path})"));
-        assert!(is_listed, "add {path} to the table in README.md");
+        let link = path.strip_prefix("docs/").unwrap_or("../README.md");
+        assert!(summary.contains(&format!("](../{link})")), "add {path} to {SUMMARY}");
     }
 }
 
 #[test]
 fn prose_is_wrapped() {
-    let generated = root().join("docs/reference");
-    for file in markdown_files(&root()).into_iter().filter(|file| !file.starts_with(&generated)) {
+    let generated = GENERATED.map(|path| root().join(path));
+    for file in markdown_files(&root()).into_iter().filter(|file| !generated.contains(file)) {
         for line in prose(&file).lines().filter(|line| !line.starts_with('|')) {
             assert!(line.chars().count() <= MAX_COLUMNS, "{}: too wide: {line}", file.display());
         }

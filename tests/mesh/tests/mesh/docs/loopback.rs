@@ -197,7 +197,7 @@ fn migrate() {
 
 #[test]
 fn metrics() {
-    follow("docs/metrics.md");
+    follow("docs/reference/metrics.md");
 }
 
 /// The time and service name of each write that the page's loop reports as acknowledged.

@@ -8,12 +8,40 @@ pub(super) fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap().to_owned()
 }
 
-/// The paths of README.md and all pages in `docs/`, relative to the root.
+/// The pages that tests generate. All others are written by hand.
+pub(super) const GENERATED: [&str; 5] = [
+    "docs/reference/admin-api.md",
+    "docs/reference/chart-values.md",
+    "docs/reference/cli.md",
+    "docs/reference/configuration.md",
+    "docs/reference/documents.md",
+];
+
+/// The site's table of contents.
+pub(super) const SUMMARY: &str = "docs/site/SUMMARY.md";
+
+/// All Markdown files below `directory`, except for build output and hidden directories.
+pub(super) fn markdown_files(directory: &Path) -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(directory).unwrap().map(Result::unwrap) {
+        let path = entry.path();
+        let name = entry.file_name().into_string().unwrap();
+        let is_skipped = ["target", "node_modules"].contains(&&*name) || name.starts_with('.');
+        if entry.file_type().unwrap().is_dir() && !is_skipped {
+            files.extend(markdown_files(&path));
+        } else if path.extension().is_some_and(|extension| extension == "md") {
+            files.push(path);
+        }
+    }
+    files
+}
+
+/// The paths of README.md and all hand-written pages below `docs/`, relative to the root.
 pub(super) fn paths() -> Vec<String> {
-    let names = fs::read_dir(root().join("docs")).unwrap().map(|entry| entry.unwrap().path());
-    let pages = names.filter(|path| path.extension().is_some_and(|extension| extension == "md"));
+    let relative = |file: &PathBuf| file.strip_prefix(root()).unwrap().display().to_string();
     let mut paths: Vec<String> =
-        pages.map(|path| format!("docs/{}", path.file_name().unwrap().display())).collect();
+        markdown_files(&root().join("docs")).iter().map(relative).collect();
+    paths.retain(|path| path.as_str() != SUMMARY && !GENERATED.contains(&path.as_str()));
     paths.push("README.md".to_owned());
     paths.sort();
     paths
