@@ -12,11 +12,9 @@ use std::net::UdpSocket;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-const PAGES: [&str; 5] = [
-    include_str!("../../../../docs/compression.md"),
-    include_str!("../../../../docs/throughput.md"),
+const PAGES: [&str; 3] = [
     include_str!("../../../../docs/reference/metrics.md"),
-    include_str!("../../../../docs/evacuation.md"),
+    include_str!("../../../../docs/reference/sidecar-metrics.md"),
     include_str!("../../../../docs/reference/traffic-metrics.md"),
 ];
 
@@ -157,7 +155,7 @@ fn the_documented_metrics_are_exposed_and_pushed_and_no_others() {
     });
     let undocumented = &found - &documented();
     let missing = &expected - &found;
-    assert!(undocumented.is_empty(), "add these to docs/reference/metrics.md: {undocumented:#?}");
+    assert!(undocumented.is_empty(), "add these to docs/reference: {undocumented:#?}");
     assert!(missing.is_empty(), "documented, but not exposed: {missing:#?}");
     assert!(later.is_subset(&documented()));
 
