@@ -90,11 +90,6 @@ fn http() {
 }
 
 #[test]
-fn http_errors() {
-    follow("docs/http-errors.md");
-}
-
-#[test]
 fn links() {
     follow("docs/links.md");
 }

@@ -3,7 +3,7 @@
 use causeway_test_mesh::CommandOutput;
 use regex::Regex;
 
-/// Hop-by-hop headers, and the one that the mesh adds: see docs/http.md.
+/// Hop-by-hop headers, and the one that the mesh adds: see docs/reference/http.md.
 const OWN: [&str; 6] = [
     "connection",
     "http2-settings",
