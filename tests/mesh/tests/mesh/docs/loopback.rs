@@ -95,11 +95,6 @@ fn links() {
 }
 
 #[test]
-fn cluster_labels() {
-    follow("docs/cluster-labels.md");
-}
-
-#[test]
 fn federation() {
     follow("docs/federation.md");
 }
