@@ -131,7 +131,7 @@ mod tests {
 
     #[test]
     fn the_manual_lists_every_reason_in_order() {
-        let manual = include_str!("../../../../docs/diagnose.md");
+        let manual = include_str!("../../../../docs/reference/causes.md");
         let rows = manual.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());
         let listed: Vec<Reason> = rows.filter_map(Reason::from_name).collect();
         assert_eq!(listed, Reason::ALL);
