@@ -34,18 +34,21 @@ fn has_line(file: &str, words: &[&str]) -> bool {
 /// The page from which `runner` reads a block of `path`. A cluster is only installed once, so the
 /// README's Kubernetes commands must be identical to those of the tutorial.
 fn source_page<'a>(path: &'a str, runner: &Runner) -> &'a str {
-    const TUTORIAL: &str = "docs/kubernetes.md";
     if path != "README.md" || runner.file != "tests/kubernetes/run" {
         return path;
     }
-    let [copy, original] = [path, TUTORIAL].map(|page| {
+    let tutorial = match runner.name.as_str() {
+        "install" => "docs/kubernetes.md",
+        _ => "docs/connect-clusters.md",
+    };
+    let [copy, original] = [path, tutorial].map(|page| {
         marked_commands(page, &runner.name)
             .into_iter()
             .map(|command| command.text)
             .collect::<Vec<_>>()
     });
-    assert_eq!(copy, original, "{path} differs from {TUTORIAL}");
-    TUTORIAL
+    assert_eq!(copy, original, "{path} differs from {tutorial}");
+    tutorial
 }
 
 #[test]
