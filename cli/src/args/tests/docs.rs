@@ -1,4 +1,4 @@
-//! The `causeway` commands in README.md and docs/*.md are valid, including those that no test can
+//! The `causeway` commands in README.md and the manual are valid, including those that no test can
 //! run. The tests in tests/mesh run the others.
 
 use crate::args::CausewayCli;
@@ -10,10 +10,13 @@ use std::path::Path;
 /// The name and text of each page.
 pub(super) fn pages() -> Vec<(String, String)> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let files = fs::read_dir(root.join("docs")).unwrap().map(|entry| entry.unwrap().path());
+    let directories = ["docs", "docs/internals", "docs/reference"];
+    let entries = directories.iter().flat_map(|name| fs::read_dir(root.join(name)).unwrap());
+    let files = entries.map(|entry| entry.unwrap().path());
     let pages = files.filter(|path| path.extension().is_some_and(|extension| extension == "md"));
     let pages = pages.chain([root.join("README.md")]);
-    pages.map(|path| (path.display().to_string(), fs::read_to_string(path).unwrap())).collect()
+    let texts = pages.map(|path| (path.display().to_string(), fs::read_to_string(path).unwrap()));
+    texts.filter(|(_, text)| !text.contains("<!-- Generated")).collect()
 }
 
 /// Splits shell text into simple commands, and those into words. Redirections and comments also
