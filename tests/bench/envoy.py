@@ -71,7 +71,8 @@ def version(binary):
     out = subprocess.run(
         [binary, "--version"], capture_output=True, text=True, timeout=20, check=True
     ).stdout
-    return out.split("version:")[-1].strip()
+    # COMMIT/VERSION/Clean/RELEASE/BoringSSL
+    return out.split("version:")[-1].split("/")[1]
 
 
 def _binary():

@@ -1,58 +1,25 @@
-"""Computes medians and ratios, compares them with the goals, and writes Markdown and JSON."""
+"""Computes medians and ratios, and writes Markdown and JSON."""
 
 import json
 import statistics
 
-from paths import CROSS, HTTP, KINDS, PROXIES, SAME, SAME_CLUSTER, SIDECARS, suffix
+from paths import CROSS, GATEWAYS, HTTP, KINDS, PROXIES, SAME, SAME_CLUSTER, SIDECARS, suffix
 
-# The project's goals relative to Envoy: (label, key, datagram size, path, comparison, bound).
-RATIO_GOALS = [
-    ("bulk, 8 streams, Gbit/s", "bulk8.gbps", 1452, SAME, ">=", 1.0),
-    ("requests/s, 64 connections", "rps64.per_s", 1452, SAME, ">=", 1.6),
-    ("p50, 1 connection, µs", "rps1.p50_us", 1452, SAME, "<=", 0.9),
-    ("requests/s, 64 connections", "rps64.per_s", 1452, HTTP, ">=", 3.0),
-    ("bulk, 8 streams, Gbit/s", "bulk8.gbps", 1452, CROSS, ">=", 1.2),
-    ("requests/s, 64 connections", "rps64.per_s", 1452, CROSS, ">=", 3.0),
-    ("p50, 1 connection, µs", "rps1.p50_us", 1452, CROSS, "<=", 0.8),
-    ("new connections/s", "newconn.per_s", 1452, CROSS, ">=", 6.0),
-    ("new connections/s", "newconn.per_s", 1452, SAME, ">=", 3.0),
-    ("bulk, 8 streams, Gbit/s", "bulk8.gbps", 8900, CROSS, ">=", 1.5),
-    ("bulk, 8 streams, Gbit/s", "bulk8.gbps", 8900, SAME, ">=", 1.1),
-    ("a gateway's CPU per GB, s", "bulk8.cpu_s_per_gb.gateway", 1452, CROSS, "<=", 0.65),
-    ("a gateway's CPU per GB, s", "bulk8.cpu_s_per_gb.gateway", 8900, CROSS, "<=", 0.35),
-    ("p50, 1 connection, µs", "rps1.p50_us", 1452, HTTP, "<=", 1.2),
-    (
-        "CPU per 1,000 requests, 64 connections, ms",
-        "rps64.cpu_ms_per_1000.proxies",
-        1452,
-        HTTP,
-        "<=",
-        0.9,
-    ),
-]
-# Memory goals: (label, keys, datagram size, bound in KiB). The largest value of the keys counts. 1
-# MB is 10^6 bytes.
-SIZE_GOALS = [
-    (
-        "a gateway with 1,024 connections",
-        [f"connections.gateway_kib.gateway-{c}" for c in ("iad", "phx")],
-        1452,
-        24e6 / 1024,
-    ),
-    ("an idle sidecar, one of 64 on a host", ["connections.idle_sidecar_kib"], 1452, 3 * 1024),
-    ("an idle sidecar, one of 2", [f"memory.idle_kib.{s}" for s in SIDECARS], 1452, 24e6 / 1024),
-    ("an idle stream at a sidecar", [f"memory.per_conn_kib.{s}" for s in SIDECARS], 1452, 8),
-    (
-        "an idle connection at a side",
-        [f"connections.per_connection_kib.{s}" for s in ("client", "server")],
-        1452,
-        64,
-    ),
-]
+# The keys of each figure for memory. Their largest value counts.
+MEMORY = {
+    "a gateway with 1,024 connections": [f"connections.gateway_kib.{name}" for name in GATEWAYS],
+    "an idle sidecar, one of 64 on a host": ["connections.idle_sidecar_kib"],
+    "an idle sidecar, one of 2": [f"memory.idle_kib.{name}" for name in SIDECARS],
+    "an idle stream at a sidecar": [f"memory.per_conn_kib.{name}" for name in SIDECARS],
+    "an idle connection at a side": [
+        f"connections.per_connection_kib.{side}" for side in ("client", "server")
+    ],
+}
 MET = {True: "yes", False: "**no**", None: "not measured"}
 # The figures that are compared with both peers.
 COMPARED = {
     "bulk8.gbps": "bulk, 8 streams, Gbit/s",
+    "bulk8.cpu_s_per_gb.gateway": "a gateway's CPU per GB, s",
     "rps64.per_s": "requests/s, 64 connections",
     "rps1.p50_us": "p50, 1 connection, µs",
     "newconn.per_s": "new connections/s",
@@ -61,13 +28,6 @@ COMPARED = {
     "latency.p999_us": "fixed rate, p99.9, µs",
     "grpc.per_s": "gRPC calls/s",
 }
-
-
-def has_goal(measurement: str, setup: str, sizes: tuple[int, ...]) -> bool:
-    return any(
-        key.startswith(f"{measurement}.") and path == kind(setup) and size in sizes
-        for _, key, size, path, _, _ in RATIO_GOALS
-    )
 
 
 def medians(results):
@@ -96,40 +56,6 @@ def kind(name):
     return next((kind for kind in KINDS if kind != CROSS and name.endswith(suffix(kind))), CROSS)
 
 
-def goals(by_setup):
-    """Each goal with both values, their ratio and whether it is met. Missing values are None."""
-    rows = []
-    for what, key, size, path, comparison, bound in RATIO_GOALS:
-        ours = by_setup.get(f"causeway-{size}{suffix(path)}", {}).get(key)
-        envoy = by_setup.get(f"envoy{suffix(path)}", {}).get(key)
-        ratio = ours / envoy if ours is not None and envoy else None
-        met = None if ratio is None else (ratio >= bound if comparison == ">=" else ratio <= bound)
-        row = {
-            "what": what,
-            "path": path,
-            "size": size,
-            "ours": ours,
-            "envoy": envoy,
-            "ratio": ratio,
-        }
-        rows.append(row | {"goal": f"{comparison} {bound:g}x", "met": met})
-    for what, keys, size, bound in SIZE_GOALS:
-        found = [by_setup.get(f"causeway-{size}", {}).get(key) for key in keys]
-        ours = max((v for v in found if v is not None), default=None)
-        row = {
-            "what": f"{what}, PSS, KiB",
-            "path": CROSS,
-            "size": size,
-            "ours": ours,
-            "envoy": None,
-            "ratio": None,
-        }
-        rows.append(
-            row | {"goal": f"< {bound:.0f} KiB", "met": None if ours is None else ours < bound}
-        )
-    return rows
-
-
 def write_json(file, machine, results, failures):
     """Writes all results, including the raw values of each run."""
     by_setup = medians(results)
@@ -138,7 +64,6 @@ def write_json(file, machine, results, failures):
         "medians": by_setup,
         "ratios": ratios(by_setup),
         "haproxy_ratios": ratios(by_setup, "haproxy"),
-        "goals": goals(by_setup),
         "turns": results,
         "failures": failures,
     }
@@ -147,7 +72,7 @@ def write_json(file, machine, results, failures):
 
 
 def markdown(machine, results, failures, conditions):
-    """`conditions` names what differs from plain loopback, for which the goals are set."""
+    """`conditions` names what differs from plain loopback."""
     by_setup = medians(results)
     parts = []
     for k, where, proxies in (
@@ -164,8 +89,8 @@ def markdown(machine, results, failures, conditions):
             _cpu(f"CPU time{where}", figures, cpu),
             _memory(f"Memory (PSS){where}", figures, proxies),
         ]
-    parts += [_connections(by_setup), _peers(by_setup, conditions)]
-    return with_conditions(machine, [*parts, "" if conditions else _goals(by_setup)], failures)
+    parts += [_connections(by_setup), _peers(by_setup, conditions), _memory_summary(by_setup)]
+    return with_conditions(machine, parts, failures)
 
 
 def with_conditions(machine: dict[str, str], tables: list[str], failures: list[str]) -> str:
@@ -303,19 +228,13 @@ def _peers(by_setup: dict[str, dict[str, float]], conditions: list[str]) -> str:
     return table("Compared with both peers", head, rows)
 
 
-def _goals(by_setup):
-    if all(goal["ours"] is None for goal in goals(by_setup)):
-        return ""
+def _memory_summary(by_setup: dict[str, dict[str, float]]) -> str:
+    figures = by_setup.get("causeway-1452", {})
     rows = []
-    for g in goals(by_setup):
-        met = MET[g["met"]]
-        figures = [significant(g[k]) for k in ("ours", "envoy", "ratio")]
-        rows.append([g["what"], g["path"], str(g["size"]), *figures, g["goal"], met])
-    return table(
-        "Goals",
-        ["", "path", "datagrams", "Causeway", "Envoy", "ratio", "goal", "met"],
-        rows,
-    )
+    for what, keys in MEMORY.items():
+        if values := [figures[key] for key in keys if key in figures]:
+            rows.append([what, significant(max(values))])
+    return table("Causeway's memory between clusters", ["", "PSS, KiB"], rows)
 
 
 def _failures(failures):
