@@ -218,6 +218,8 @@ def _peers(by_setup: dict[str, dict[str, float]], conditions: list[str]) -> str:
     for name in (name for name in by_setup if name.startswith("causeway-")):
         path, size = ", ".join([kind(name), *conditions]), name.split("-")[1]
         for key in (key for key in COMPARED if key in by_setup[name]):
+            if key.endswith(".gateway") and kind(name) != CROSS:
+                continue
             ours = by_setup[name][key]
             row = [COMPARED[key], path, size, significant(ours)]
             for peer in ("envoy", "haproxy"):
