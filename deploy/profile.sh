@@ -3,12 +3,14 @@
 # builds again with the recorded profile. Sourced after architectures.sh.
 
 profiles=$target/pgo
-profdata=$(rustc --print target-libdir)/../bin/llvm-profdata
+
+llvm_profdata() { "$(rustc --print target-libdir)/../bin/llvm-profdata" "$@"; }
 
 # Installs what the training needs, as far as this user may. Fails if something is still missing.
 can_train() {
     local program missing=()
-    [ -x "$profdata" ] || rustup component add llvm-tools >&2 || missing+=(llvm-profdata)
+    llvm_profdata --version >/dev/null 2>&1 || rustup component add llvm-tools >&2 ||
+        missing+=(llvm-profdata)
     if [ "$(id -u)" -eq 0 ] && command -v apt-get >/dev/null; then
         # RUNLEVEL=1 keeps nginx from starting
         RUNLEVEL=1 install_packages nginx-light nghttp2-client openssl python3 >&2
@@ -32,7 +34,7 @@ record_profile() {
         # Builds with an older profile are obsolete.
         rm -rf "$profiles/counts" "$profiles/optimized" "$profiles"/*.profdata
         env -u LLVM_PROFILE_FILE tests/bench/train "$instrumented/causeway" >&2
-        "$profdata" merge -o "$profiles/merged" "$profiles/counts"
+        llvm_profdata merge -o "$profiles/merged" "$profiles/counts"
         mv "$profiles/merged" "$profile"
     fi
     echo "$profile"
