@@ -273,11 +273,8 @@ impl Setup<'_> {
             let view = told.lock().unwrap().entry(name.clone()).or_default().subscribe();
             SubscribedService { view, guard: Box::new(()) }
         };
-        let routing = Arc::new(OutboundRouting::new(
-            known,
-            watch::channel(Default::default()).1,
-            Box::new(subscribe),
-        ));
+        let fixed_defaults = watch::channel(Default::default()).1;
+        let routing = Arc::new(OutboundRouting::new(known, fixed_defaults, Box::new(subscribe)));
         let builder = OutboundBuilder {
             endpoint: endpoint.clone(),
             membership: Arc::clone(&membership),

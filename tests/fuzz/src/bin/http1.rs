@@ -68,7 +68,7 @@ async fn read_requests(input: &[u8]) -> Vec<(Request<Collected<Bytes>>, Vec<u8>)
 /// Sends `request` to an application that answers with `response`, and returns what it receives.
 async fn forward(request: Request<Collected<Bytes>>, response: &[u8]) -> Vec<u8> {
     let send = async |tcp: TcpStream| {
-        let sender = AppConnectionPool::<()>::default().add_http1(tcp, ());
+        let sender = AppConnectionPool::<()>::default().add_http1(tcp.into(), ());
         let AppSender::Http1(mut connection) = sender else { unreachable!() };
         if let Ok(response) = connection.send(request, &InterimResponses::default()).await {
             let _ = response.into_body().collect().await;
