@@ -8,7 +8,7 @@ pub(crate) use client_headers::ClientHeaderEdits;
 
 use crate::local_response::LocalResponse;
 use bytes::Bytes;
-use causeway_http::REASON;
+use causeway_http::{REASON, join_cookies};
 use causeway_model::route::{AuthProtocol, EditableHeader, ExternalAuth, HeaderKey, HttpAuth};
 use causeway_model::{Defaults, ReasonCode, RequestPath, ServiceName, SpiffeId};
 use client_headers::HeaderAction;
@@ -68,6 +68,8 @@ impl AuthSubject<'_> {
                 request = request.header(name, value);
             }
         }
+        // an HTTP/2 client may send each cookie in a header of its own
+        request.headers_mut().into_iter().for_each(join_cookies);
         if defaults < Defaults::V0_3 || !is_listed(&allowed_headers, &FORWARDED_URI) {
             return request.uri(format!("{}{target}", path.trim_end_matches('/'))).body(self.body);
         }
@@ -177,8 +179,11 @@ fn denied(
     headers: &HeaderMap,
     body: Bytes,
 ) -> LocalResponse {
-    let text =
-        format!("the authorization server {} responded with {status}", spec.backend_ref.name);
+    let server = &spec.backend_ref.name;
+    let mut text = format!("the authorization server {server} responded with {status}");
+    if spec.protocol == AuthProtocol::Http && status.is_success() {
+        text.push_str(", but only 200 allows a request");
+    }
     let headers = headers.iter().filter(|(name, _)| is_editable(name));
     LocalResponse {
         status: Some(status).filter(|status| status.as_u16() >= 300),

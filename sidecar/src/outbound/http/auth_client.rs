@@ -11,11 +11,12 @@ use crate::outbound::OutboundAdmission;
 use crate::outbound::open_stream::StreamConnector;
 use crate::routing::{OutboundRoute, OutboundRouting};
 use bytes::Bytes;
-use causeway_http::{AUTH_DEPTH, AppBody, RequestHead};
+use causeway_http::{AUTH_DEPTH, AppBody, RequestHead, is_grpc};
 use causeway_model::route::{AuthBackend, ExternalAuth};
 use causeway_model::{Defaults, PathReadings, PortKey, RequestPath, RequestPathError, ServiceName};
+use http::header::CONTENT_ENCODING;
 use http::{Request, Response};
-use http_body_util::{BodyExt, Full, Limited};
+use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -97,7 +98,18 @@ impl ExternalAuthorizer {
         let (mut parts, body) =
             relay_response(received, head.version, CallerKind::Application, None, access)
                 .into_parts();
-        let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await?;
+        let body = match Limited::new(body, MAX_RESPONSE_BYTES).collect().await {
+            Ok(body) => body,
+            Err(error) if !error.is::<LengthLimitError>() => return Err(error),
+            Err(_) if is_grpc(&head.headers) => {
+                return Err(format!("its response exceeds {MAX_RESPONSE_BYTES} bytes").into());
+            }
+            Err(_) => {
+                tracing::debug!("dropping the authorization server's body, which is too large");
+                parts.headers.remove(CONTENT_ENCODING);
+                return Ok(Response::from_parts(parts, Bytes::new()));
+            }
+        };
         parts.headers.extend(body.trailers().cloned().unwrap_or_default());
         Ok(Response::from_parts(parts, body.to_bytes()))
     }

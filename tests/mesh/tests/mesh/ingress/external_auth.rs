@@ -25,9 +25,13 @@ fn authorization_server() -> Service {
                 Some("empty") => "204 No Content",
                 Some("crash") => return Ok(()),
                 Some("hang") => continue,
+                Some("large-consent") => "200 OK",
                 _ => "302 Found\r\nlocation: /login",
             };
-            write!(tcp, "HTTP/1.1 {response}\r\ncontent-length: 0\r\n\r\n")?;
+            let is_large = authorization.is_some_and(|token| token.starts_with("large"));
+            let length = if is_large { 70_000 } else { 0 };
+            let page = "x".repeat(length);
+            write!(tcp, "HTTP/1.1 {response}\r\ncontent-length: {length}\r\n\r\n{page}")?;
         }
     })
 }
@@ -51,6 +55,8 @@ fn check(name: &str, configure: fn(&Edge), more: fn(&Edge, &str)) {
         assert_has(&call("renew"), &["set-cookie: a=1\nset-cookie: b=2\n", "\n\nGET /x "]);
         assert_has(&call("bad"), &[" 302", "location: /login", "auth-denied"]);
         assert_has(&call("empty"), &[" 403", "auth-denied"]);
+        assert_has(&call("large-consent"), &["GET /x "]);
+        assert_has(&call("large-denial"), &[" 302", "location: /login"]);
         for failure in ["error", "crash"] {
             assert_has(&call(failure), &[" 503", "auth-unavailable"]);
         }
@@ -119,7 +125,7 @@ fn a_policy_for_the_cluster_covers_a_later_namespace() {
 }
 
 #[test]
-fn a_server_that_lists_the_uri_header_is_called_at_a_fixed_path() {
+fn a_server_gets_a_listed_uri_at_a_fixed_path_and_cookies_in_one_header() {
     let Some(mut edge) = Edge::new("auth-fixed-path", "curl") else { return };
     crate::defaults::restart_with(&mut edge.iad.gateways[0], Some("0.3"));
     let app = reflector();
@@ -129,11 +135,13 @@ fn a_server_that_lists_the_uri_header_is_called_at_a_fixed_path() {
         write!(tcp, "HTTP/1.1 401 No\r\nconnection: close\r\n\r\n{head}")
     });
     let _sidecars = [edge.serve(WEB, &app), edge.serve("auth.shop:80", &auth)];
-    let server =
-        SERVER.replace("allowedResponse", "allowedHeaders: [x-forwarded-uri], allowedResponse");
+    let listed = "allowedHeaders: [x-forwarded-uri, cookie], allowedResponse";
+    let server = SERVER.replace("allowedResponse", listed);
     edge.set_rule(&format!("{{ filters: [{{ externalAuth: {{ {server} }} }}] }}"));
     let _ingress = edge.start(&[], "--http IP:8080=web.shop:80 --trusted-proxy 127.0.0.1/32");
     let seen = edge.curl("-H x-forwarded-uri:/forged a.test:8080/a%2F%2Fb?c");
     assert_has(&seen, &["GET /check HTTP", "x-forwarded-uri: /a%2F%2Fb?c\n"]);
     assert!(!seen.contains("forged"), "{seen}");
+    let seen = edge.curl("--http2-prior-knowledge -H cookie:a=1 -H cookie:b=2 a.test:8080");
+    assert_has(&seen, &["cookie: a=1; b=2\n"]);
 }

@@ -48,7 +48,8 @@ fn a_user_logs_in_stays_logged_in_and_uploads_as_fast_as_through_nginx() {
     edge.set_rule(
         "{ matches: [{ path: { value: /oauth2 } }], backendRefs: [{ name: login.shop }] }, \
          { filters: [{ externalAuth: { protocol: HTTP, backendRef: { name: login.shop, port: 80 }, \
-         timeout: 30s, http: { path: /check, allowedHeaders: [cookie, accept, x-forwarded-uri], \
+         timeout: 30s, http: { path: /check, \
+         allowedHeaders: [cookie, accept, x-forwarded-uri, x-forwarded-proto, x-real-ip], \
          allowedResponseHeaders: [x-auth-request-preferred-username] } } }] }",
     );
     edge.certify("a.test", EC);
