@@ -2,7 +2,7 @@
 
 use arc_swap::ArcSwap;
 use causeway_identity::{ClientAuthorities, IdentityError, PublicCertificateSet};
-use rustls::PeerIncompatible;
+use rustls::{CertificateError, PeerIncompatible};
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -52,6 +52,20 @@ fn explain(error: &rustls::Error) -> Option<&'static str> {
         ) => "it offers neither TLS 1.2 nor 1.3: only tls-passthrough can serve it",
         rustls::Error::General(text) if text.contains("no server certificate") => {
             "there is no certificate with a key type that it accepts"
+        }
+        rustls::Error::NoCertificatesPresented => {
+            "it has sent no certificate: it has none from these CAs, or an RSA-PSS key"
+        }
+        rustls::Error::InvalidCertificate(CertificateError::Other(cause)) => {
+            // rustls passes these on without a type that it exports
+            match cause.to_string().as_str() {
+                "UnsupportedCertVersion" => "its certificate is not of X.509 version 3: reissue it",
+                "UnsupportedCriticalExtension" => {
+                    "its certificate has a critical extension that is not supported, such as \
+                     certificatePolicies: reissue it with that extension as non-critical"
+                }
+                _ => return None,
+            }
         }
         _ => return None,
     })

@@ -6,8 +6,8 @@ use crate::pem::unindent;
 use crate::{IdentityError, tls};
 use data_encoding::BASE64;
 use rustls::client::danger::HandshakeSignatureValid;
-use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore,
     SignatureScheme,
@@ -71,6 +71,12 @@ impl ClientAuthorities {
             Err(_) if self.is_optional => Ok(None),
             Err(error) => Err(error),
         }
+    }
+
+    /// Whether the client is served as if it had no certificate. One that cannot be parsed is never
+    /// admitted, so the client need not prove that it has the key.
+    fn is_ignored(&self, leaf: &CertificateDer<'_>) -> bool {
+        self.is_optional && ParsedCertificate::try_from(leaf).is_err()
     }
 
     fn verify(&self, chain: &[CertificateDer<'_>]) -> Result<VerifiedClient, Error> {
@@ -142,6 +148,9 @@ impl ClientCertVerifier for ClientAuthorities {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
+        if self.is_ignored(certificate) {
+            return Ok(HandshakeSignatureValid::assertion());
+        }
         self.verifier.verify_tls12_signature(message, certificate, signature)
     }
 
@@ -151,6 +160,9 @@ impl ClientCertVerifier for ClientAuthorities {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
+        if self.is_ignored(certificate) {
+            return Ok(HandshakeSignatureValid::assertion());
+        }
         self.verifier.verify_tls13_signature(message, certificate, signature)
     }
 

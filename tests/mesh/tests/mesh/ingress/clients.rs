@@ -47,6 +47,8 @@ fn only_clients_with_a_certificate_of_the_ca_are_named_to_the_application() {
     std::fs::write(&file, first_certificate(&authority.chain)).unwrap();
     edge.pki.install("ann", &edge.pki.sign(&authority, EC, 9, "extendedKeyUsage=clientAuth"));
     edge.pki.install("stranger", &stranger);
+    let unsupported = "extendedKeyUsage=clientAuth\ncertificatePolicies=critical,1.2.3.4";
+    edge.pki.install("unsupported", &edge.pki.sign(&authority, EC, 9, unsupported));
     let call = |name: Option<&str>| {
         let certificate = name.map(|name| format!("--cert {name}.crt --key {name}.key"));
         let forged = "-H client-cert:forged -H x-forwarded-client-subject:forged";
@@ -54,10 +56,10 @@ fn only_clients_with_a_certificate_of_the_ca_are_named_to_the_application() {
     };
     for is_optional in [false, true] {
         let flags = format!("--client-ca {file} --client-certificate-optional {is_optional}");
-        let _ingress = edge.start(&["a.test"], &format!("--https IP:8443={WEB} {flags}"));
+        let ingress = edge.start(&["a.test"], &format!("--https IP:8443={WEB} {flags}"));
         let seen = call(Some("ann"));
         assert_has(&seen, &["client-cert: :MII", "x-forwarded-client-subject: CN=Level2\n"]);
-        for name in [None, Some("stranger")] {
+        for name in [None, Some("stranger"), Some("unsupported")] {
             let seen = call(name);
             assert_eq!(seen.contains("GET / "), is_optional, "{seen}");
             assert!(!seen.contains("forged") && !seen.contains("subject:"), "{seen}");
@@ -66,6 +68,9 @@ fn only_clients_with_a_certificate_of_the_ca_are_named_to_the_application() {
             std::fs::write(&file, first_certificate(&edge.pki.issuing.chain)).unwrap();
             let is_named = || call(Some("stranger")).contains("subject: CN=Level1");
             wait_until(SOON, "the new CA applies", is_named);
+        } else {
+            let is_explained = || ingress.process.tail().contains("such as certificatePolicies");
+            wait_until(SOON, "the log explains the refusal", is_explained);
         }
     }
 }
