@@ -47,23 +47,38 @@ impl PathReadings {
     /// # Errors
     /// The path is relative, or its readings cannot be listed.
     pub fn of(path: &str) -> Result<Self, RequestPathError> {
-        let tokens = checked(path)?;
-        let normal = read(&tokens, &[]);
-        let quirks = relevant_quirks(&tokens);
+        let bytes = checked(path)?;
+        let mut readings = Self::from(read(&bytes, &[]));
+        readings.add_quirks(&bytes)?;
+        if let Some(decoded) = decode_overlong(&bytes) {
+            if decoded.iter().any(|byte| byte.value == 0) {
+                return Err(RequestPathError::Unreadable);
+            }
+            readings.add(read(&decoded, &[]));
+            readings.add_quirks(&decoded)?;
+        }
+        Ok(readings)
+    }
+
+    fn add_quirks(&mut self, path: &[PathByte]) -> Result<(), RequestPathError> {
+        let quirks = relevant_quirks(path);
         if quirks.len() > MAX_QUIRKS {
             return Err(RequestPathError::Unreadable);
         }
-        let mut others = Vec::new();
         for subset in 1..1_u32 << quirks.len() {
             let numbered = quirks.iter().enumerate();
             let chosen = numbered.filter(|(at, _)| subset >> at & 1 == 1).map(|(_, quirk)| *quirk);
-            let reading = read(&tokens, &chosen.collect::<Vec<_>>());
-            if reading != normal && !others.contains(&reading) {
-                others.push(reading);
-            }
+            self.add(read(path, &chosen.collect::<Vec<_>>()));
         }
-        let has_traversal = quirks.contains(&Quirk::KeepDots) || quirks.contains(&Quirk::DropHost);
-        Ok(Self { normal, others, has_traversal })
+        self.has_traversal |=
+            quirks.contains(&Quirk::KeepDots) || quirks.contains(&Quirk::DropHost);
+        Ok(())
+    }
+
+    fn add(&mut self, reading: RequestPath) {
+        if reading != self.normal && !self.others.contains(&reading) {
+            self.others.push(reading);
+        }
     }
 
     /// The readings that remain if `path` is replaced by its normal form.
@@ -149,20 +164,48 @@ fn checked(path: &str) -> Result<Vec<PathByte>, RequestPathError> {
         bytes.push(PathByte { value: decoded.unwrap_or(first), is_encoded: decoded.is_some() });
         rest = if decoded.is_some() { &tail[2..] } else { tail };
     }
-    let is_overlong = |pair: &[PathByte]| {
-        matches!(
-            (pair[0].value, pair[1].value),
-            (0xc0 | 0xc1, 0x80..=0xbf) | (0xe0, 0x80..=0x9f) | (0xf0, 0x80..=0x8f)
-        )
-    };
-    if bytes.windows(2).any(is_overlong) {
-        return Err(RequestPathError::Overlong);
-    }
     let ends_path = |byte: &PathByte| !byte.is_encoded && matches!(byte.value, b'?' | b'#');
     if bytes.iter().any(|byte| byte.value == 0 || ends_path(byte)) {
         return Err(RequestPathError::Unreadable);
     }
     Ok(bytes)
+}
+
+/// `path` as old decoders read it, if it has overlong UTF-8 (RFC 3629 section 3). In GBK and
+/// Shift JIS, the same bytes are ordinary characters.
+fn decode_overlong(path: &[PathByte]) -> Option<Vec<PathByte>> {
+    let first = (0..path.len()).find(|&at| overlong_start(&path[at..]).is_some())?;
+    let mut decoded = path[..first].to_vec();
+    let mut rest = &path[first..];
+    while let Some((&byte, tail)) = rest.split_first() {
+        let Some((character, length)) = overlong_start(rest) else {
+            decoded.push(byte);
+            rest = tail;
+            continue;
+        };
+        let text = character.to_string();
+        decoded.extend(text.bytes().map(|value| PathByte { value, is_encoded: true }));
+        rest = &rest[length..];
+    }
+    Some(decoded)
+}
+
+/// The character and the length of the overlong sequence that `path` starts with.
+fn overlong_start(path: &[PathByte]) -> Option<(char, usize)> {
+    let first = path.first()?.value;
+    let length = first.leading_ones() as usize;
+    if !(2..=6).contains(&length) {
+        return None;
+    }
+    let mut code = u32::from(first & (0x7f >> length));
+    for byte in path.get(1..length)? {
+        if byte.value.leading_ones() != 1 {
+            return None;
+        }
+        code = (code << 6) | u32::from(byte.value & 0x3f);
+    }
+    let character = char::from_u32(code)?;
+    (character.len_utf8() < length).then_some((character, length))
 }
 
 /// The quirks that can change how `path` is read.
@@ -275,7 +318,11 @@ mod tests {
             ("//a/b", "/a/b /b //a/b"),
             ("/a%00", "-"),
             ("/%u002e", "-"),
-            ("/%C0%AF", "-"),
+            ("/a%C0%AFb", "/a%C0%AFb /a%2Fb /a/b"),
+            ("/%C1%AA%CF%B5", "/%C1%AA%CF%B5 /j%CF%B5 /%6A%CF%B5"),
+            ("/%E0%83%A9%C3%A9", "/%E0%83%A9%C3%A9 /%C3%A9%C3%A9"),
+            ("/a/%F0%80%80%AE./b", "/a/%F0%80%80%AE./b /b /a/../b /a/%2E./b"),
+            ("/a%C0%80", "-"),
             ("//a\\..%2F..%5C;", "-"),
         ] {
             assert_eq!(readings(path), expected, "{path}");

@@ -26,6 +26,9 @@ fn an_encoded_path_arrives_unchanged_unless_its_readings_get_different_decisions
     for (path, expected) in [
         ("/api/a//b?c=%2F", "GET /api/a//b?c=%2F "),
         ("/api/%7Eann;v=1", "GET /api/%7Eann;v=1 "),
+        ("/api/%C1%AA%CF%B5", "GET /api/%C1%AA%CF%B5 "),
+        ("/api/%C1%A1dmin/users", " 403 "),
+        ("/api/%C0%AE%C0%AE/x", " 400 "),
         ("/x/../api/a", "GET /api/a "),
         ("/api/..%2Fx", " 400 "),
         ("/api/small%2Fx", " 400 "),
