@@ -303,7 +303,8 @@ impl TryFrom<AccessPolicyFields> for AccessPolicy {
             + fields.external_auth.approx_size();
         if size > Self::MAX_SIZE {
             let rule = "the rules and key sets of one policy may take at most 16384 bytes in \
-                total: use wildcards, remove certificates (x5c) from key sets, or split the policy";
+                total: split the policy, use wildcards or larger networks, or remove certificates \
+                (x5c) from key sets";
             return Err(ParseError::new("access policy", &format!("{size} bytes"), rule));
         }
         if fields.external_auth.as_ref().is_some_and(|check| check.server.forward_body.is_some()) {

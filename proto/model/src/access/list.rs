@@ -27,9 +27,10 @@ impl<T, const MIN: usize, const MAX: usize> TryFrom<Vec<T>> for AccessList<T, MI
             |rule| Err(ParseError::new("list", &format!("{count} items of at most {MAX}"), rule));
         match count {
             0 if MIN > 0 => error("it is empty: add an item, or omit it to match everything"),
-            _ if count > MAX => {
-                error("it is too long: use wildcards, or split it across several rules or policies")
-            }
+            _ if count > MAX => error(
+                "it is too long: split it across several rules or policies, or shorten it with \
+                 wildcards or larger networks",
+            ),
             _ => Ok(Self(items)),
         }
     }

@@ -120,6 +120,8 @@ impl RouteRule {
             ),
             (self.has_per_client_limit() && self.rate_limit.is_some_and(|limit| limit.per_address))
                 .then_some("rateLimit has both per: client and perAddress: keep only one"),
+            (self.max_body_bytes == Some(0))
+                .then_some("maxBodyBytes is 0: omit it for no limit, or give a positive number"),
             rewrites_twice
                 .then_some("urlRewrite is set in both the rule and a backend: keep only one"),
             mirror_has_filters.then_some(

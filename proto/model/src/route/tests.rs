@@ -365,6 +365,13 @@ fn unsupported_backend_filters_are_refused() {
 }
 
 #[test]
+fn a_body_limit_of_zero_is_refused_because_nginx_takes_it_for_none() {
+    let error = with_rule(&json!({ "maxBodyBytes": 0 })).map(|_| ()).unwrap_err();
+    assert!(error.contains("omit it for no limit"), "{error}");
+    assert!(with_rule(&json!({ "maxBodyBytes": 1 })).is_ok());
+}
+
+#[test]
 fn routes_are_ordered_by_namespace_and_name() {
     let mut names: Vec<RouteName> = ["a.b", "b.a", "a.a"].map(|name| name.parse().unwrap()).into();
     names.sort();

@@ -29,6 +29,9 @@ const MAX_HEAD: usize = 64 << 10;
 /// Maximum length of a chunk size line in bytes, including extensions.
 const MAX_CHUNK_LINE: usize = 4096;
 const INVALID_CHUNK_SIZE: Http1ParseError = Http1ParseError::Syntax("invalid chunk size");
+const UNEXPECTED_PROXY_HEADER: Http1ParseError = Http1ParseError::Syntax(
+    "unexpected PROXY protocol header: an ingress takes one only from proxy-protocol-from",
+);
 
 thread_local! {
     /// The buffer for the first read of a message.
@@ -141,10 +144,11 @@ pub(super) fn parse_request(
     let mut parsed = httparse::Request::new(&mut []);
     let mut storage = [const { MaybeUninit::uninit() }; MAX_HEADER_COUNT];
     let config = ParserConfig::default();
-    expect_complete(
-        config.parse_request_with_uninit_headers(&mut parsed, &all, &mut storage),
-        &all,
-    )?;
+    let status = config.parse_request_with_uninit_headers(&mut parsed, &all, &mut storage);
+    if status.is_err() && all.starts_with(b"PROXY ") {
+        return Err(UNEXPECTED_PROXY_HEADER);
+    }
+    expect_complete(status, &all)?;
     let mut request = Request::new(());
     let method = Method::from_bytes(parsed.method.unwrap_or_default().as_bytes());
     *request.method_mut() = method.map_err(|_| Http1ParseError::Syntax("invalid method"))?;

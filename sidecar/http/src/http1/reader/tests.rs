@@ -14,6 +14,13 @@ fn read_response(method: &Method, text: &str) -> Result<Http1Head<Response<()>>,
 }
 
 #[test]
+fn an_unexpected_proxy_header_is_named_as_the_cause() {
+    let error = read(&format!("PROXY TCP4 192.0.2.1 192.0.2.2 1 80\r\n{GET}\r\n")).err().unwrap();
+    assert!(error.to_string().contains("proxy-protocol-from"), "{error}");
+    assert!(read("PROXY / HTTP/1.1\r\nhost: a\r\n\r\n").is_ok());
+}
+
+#[test]
 fn request_framing_follows_the_headers() {
     use BodyFraming::{Chunked, Empty, Length};
     for (fields, expected) in [
