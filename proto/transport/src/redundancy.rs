@@ -70,6 +70,25 @@ pub(crate) fn mark_next(mark: TransmitMark) {
     NEXT.set(mark);
 }
 
+/// The mark of one of quinn's tasks. If its transmit has to wait for the socket, the mark must not
+/// go to that of another connection.
+#[derive(Debug)]
+pub(crate) struct TaskMark(TransmitMark);
+
+impl TaskMark {
+    pub(crate) fn new() -> Self {
+        Self(UNMARKED)
+    }
+
+    /// Runs one `poll` of the task.
+    pub(crate) fn scope<T>(&mut self, poll: impl FnOnce() -> T) -> T {
+        mark_next(std::mem::replace(&mut self.0, UNMARKED));
+        let polled = poll();
+        self.0 = take_mark();
+        polled
+    }
+}
+
 /// Returns and clears the mark.
 pub(crate) fn take_mark() -> TransmitMark {
     NEXT.replace(UNMARKED)
@@ -112,6 +131,15 @@ impl RedundancyBudget {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_mark_of_a_waiting_transmit_stays_with_its_task() {
+        let (mut waiting, mut other) = (TaskMark::new(), TaskMark::new());
+        waiting.scope(|| mark_next(TransmitMark { dscp: 46, ..UNMARKED }));
+        assert_eq!(other.scope(take_mark).dscp, 0);
+        assert_eq!(waiting.scope(take_mark).dscp, 46);
+        assert_eq!(waiting.scope(take_mark).dscp, 0);
+    }
 
     #[test]
     fn the_budget_allows_a_burst_and_then_its_rate() {

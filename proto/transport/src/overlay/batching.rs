@@ -10,6 +10,7 @@ use super::socket::datagrams_per_call;
 use super::socket_readiness::WritableWaiter;
 use super::timer::LazyTimer;
 use crate::congestion::PacedTask;
+use crate::redundancy::TaskMark;
 use causeway_runtime::workers::{current_worker, spawn_in_place};
 use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, TokioRuntime};
 use quinn_udp::{EcnCodepoint, Transmit};
@@ -20,6 +21,7 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::Context;
 use std::time::Instant;
 use tokio::task::coop::has_budget_remaining;
 
@@ -157,11 +159,14 @@ impl Runtime for BatchingRuntime {
         let mut waiter = WritableWaiter::default();
         let mut backlog = BacklogReporter::new(&socket.backlog);
         let mut paced = PacedTask::default();
+        let mut mark = TaskMark::new();
+        let mut poll_task =
+            move |cx: &mut Context<'_>| mark.scope(|| paced.poll(cx, |cx| task.as_mut().poll(cx)));
         spawn_in_place(poll_fn(move |cx| {
-            let mut polled = paced.poll(cx, |cx| task.as_mut().poll(cx));
+            let mut polled = poll_task(cx);
             for _ in 0..EXTRA_POLLS {
                 if polled.is_pending() && socket.is_holding() {
-                    polled = paced.poll(cx, |cx| task.as_mut().poll(cx));
+                    polled = poll_task(cx);
                 }
             }
             let is_finished = current_worker() == 0 || has_budget_remaining();
