@@ -8,6 +8,7 @@
 )]
 
 pub mod numbers;
+pub mod recorded_quinn;
 
 use causeway_identity::{
     BundleStore, ClientAuth, ClusterCa, KeyPair, SVID_TTL, ServerRule, Svid, SvidSource,
