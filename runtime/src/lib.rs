@@ -20,6 +20,7 @@ pub mod metrics;
 pub mod readiness;
 pub mod release;
 pub mod runtimes;
+pub mod scheduling;
 pub mod signals;
 pub mod suggest;
 pub mod tasks;
@@ -27,9 +28,11 @@ pub mod tcp;
 pub mod telemetry;
 pub mod workers;
 
+mod boxed;
 mod http_connections;
 
 pub use bind::{BindError, all_addresses, bind_error, bind_tcp};
+pub use boxed::pin_in_place;
 pub use config::{
     ConfigDuration, ConfigError, ConfigErrors, ConfigReader, ConfigSection, Secret, SettingFlags,
     Settings,

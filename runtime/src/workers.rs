@@ -9,7 +9,7 @@ mod scaling;
 #[cfg(test)]
 mod tests;
 
-pub use placement::{WorkerPlacement, allow_moves, spawn_in_place};
+pub use placement::{WorkerPlacement, allow_moves, spawn_boxed_in_place, spawn_in_place};
 
 use crate::runtimes::DataRuntime;
 use prometheus_client::metrics::counter::Counter;

@@ -68,8 +68,8 @@ use call::{InboundCall, port_of};
 use causeway_model::{Defaults, Protocol, ReasonCode, ServiceName};
 use causeway_policy::InboundPolicy;
 use causeway_runtime::memory::{AdmissionClass, has_room_for};
-use causeway_runtime::workers::spawn_in_place;
-use causeway_runtime::{Drain, InSpan, Tasks, Workers};
+use causeway_runtime::workers::spawn_boxed_in_place;
+use causeway_runtime::{Drain, InSpan, Tasks, Workers, pin_in_place};
 use causeway_transport::{
     DataRecvStream, DataSendStream, FrameError, TransportSettings, VarInt, read_frame,
 };
@@ -166,14 +166,14 @@ impl InboundProxy {
 
     fn spawn_stream(self: Arc<Self>, lease: StreamLease, halves: StreamHalves) {
         self.workers.count_stream();
-        spawn_in_place(async move {
+        spawn_boxed_in_place(pin_in_place(|| async move {
             let call = pin!(serve_stream(&self, lease.peer(), halves));
             let path = match lease.peer().sidecar() {
                 Some(peer) => self.path_from(peer),
                 None => CallPath::OutsideOverlay,
             };
             self.silence_hold.apply(path, call).await;
-        });
+        }));
     }
 
     /// Serves each stream of `peer` in a task of its own, until the connection closes.
@@ -253,9 +253,8 @@ pub(crate) async fn serve_stream(
     prepare_call(inbound, peer, header, &access).in_span(span).await;
     // requests and flows are boxed to keep the future of long-lived TCP streams small
     if matches!(header.protocol, Protocol::Http | Protocol::Grpc) {
-        return Box::pin(serve_stream_request(inbound, peer, (send, recv), header, &mut access))
-            .in_span(span)
-            .await;
+        let serve = || serve_stream_request(inbound, peer, (send, recv), header, &mut access);
+        return pin_in_place(serve).in_span(span).await;
     }
     let mut stream = RelayStream::new((send, recv));
     if inbound.early_data != EarlyDataPolicy::All && !peer.wait_handshake().await {

@@ -17,7 +17,11 @@ type BoxedTask = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Spawns `task` with the placement of the calling task, or else on the current runtime.
 pub fn spawn_in_place(task: impl Future<Output = ()> + Send + 'static) {
-    let task: BoxedTask = Box::pin(task);
+    spawn_boxed_in_place(Box::pin(task));
+}
+
+/// Like [`spawn_in_place`], for a task that is already allocated.
+pub fn spawn_boxed_in_place(task: Pin<Box<dyn Future<Output = ()> + Send>>) {
     match CURRENT.with_borrow(Clone::clone) {
         Some(placement) => placement.spawn_boxed(task),
         None => drop(tokio::spawn(task)),

@@ -24,6 +24,7 @@ use crate::routing::OutboundRoute;
 use bytes::Bytes;
 use causeway_balance::EndpointFault;
 use causeway_model::{Locality, ReasonCode, ServiceName, SpiffeId};
+use causeway_runtime::pin_in_place;
 use causeway_transport::{FrameError, close_reason, close_reason_text, is_admission_refusal};
 use causeway_wire::Message;
 use causeway_wire::data::{
@@ -151,7 +152,7 @@ impl StreamConnector {
             self.picker.pick_endpoint(&mut round, opener.session(), counting, route, access)
         {
             // boxed, so that the state for opening is freed afterwards
-            let opened = Box::pin(async {
+            let opened = pin_in_place(|| async {
                 let tried = &mut round.tried;
                 let has_waited = matches!(peer_access, PeerAccess::Dial(..))
                     || round.failure.as_ref().is_some_and(is_unreachable);

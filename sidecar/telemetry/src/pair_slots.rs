@@ -39,7 +39,8 @@ impl LabeledPair {
             && (self.is_overflow
                 || self.service.as_ref() == key.service
                     && self.peer.as_ref() == key.peer
-                    && (&*self.peer_owner, &*self.peer_version) == key.peer_owner_and_version
+                    && is_same_text(&self.peer_owner, key.peer_owner_and_version.0)
+                    && is_same_text(&self.peer_version, key.peer_owner_and_version.1)
                     && self.peer_locality.as_ref() == key.peer_locality)
     }
 
@@ -47,6 +48,12 @@ impl LabeledPair {
     pub(crate) fn has_requests(&self) -> bool {
         matches!(self.protocol, "http" | "grpc")
     }
+}
+
+/// Like `==`. An empty string points to no memory, for which glibc's AVX-512 `memcmp` takes a slow
+/// path of the CPU.
+fn is_same_text(a: &str, b: &str) -> bool {
+    if a.is_empty() { b.is_empty() } else { a == b }
 }
 
 /// A borrowed [`LabeledPair`].

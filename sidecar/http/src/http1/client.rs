@@ -12,6 +12,7 @@ use crate::interim::InterimResponses;
 use crate::request_target::RawTarget;
 use crate::unacknowledged;
 use bytes::{Bytes, BytesMut};
+use causeway_runtime::scheduling::after_ready_tasks;
 use http::header::{CONNECTION, CONTENT_LENGTH, TE, TRANSFER_ENCODING};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version, request};
 use http_body_util::BodyExt;
@@ -188,6 +189,7 @@ impl Http1Connection {
         };
         let method = request.method().clone();
         let mut sending = self.begin(request);
+        after_ready_tasks().await;
         let (response, sent) =
             exchange(&mut reader, &mut sending, &self.request, &method, interim).await;
         let Http1Head { message, framing, keep_alive } = match response {

@@ -12,6 +12,7 @@ use crate::refusal::{HttpRefusal, RefusingHop, WithholdResponse};
 use crate::{AppBody, HEADER_TIMEOUT};
 use bytes::{Bytes, BytesMut};
 use causeway_runtime::memory;
+use causeway_runtime::scheduling::after_ready_tasks;
 use causeway_wire::view::MAX_SILENT_WAIT;
 use http::header::{CONNECTION, CONTENT_LENGTH, EXPECT, UPGRADE};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
@@ -259,6 +260,7 @@ where
     let first = [version, head.status.as_str().as_bytes(), b" ", phrase];
     writer::write_head(&mut text, &first, &head.headers, framing);
     let mut sending = Http1Writer::new(socket.clone(), text.freeze(), body, framing);
+    after_ready_tasks().await;
     let sent = tokio::select! {
         biased;
         sent = sending.finish() => sent,

@@ -19,12 +19,13 @@ use causeway_runtime::memory::{
     CallMemoryGuard, MemoryReserveSlot, admit_handshake, count_call, is_critical,
     must_delay_handshake,
 };
+use causeway_runtime::pin_in_place;
 use h2::server::{Builder, SendResponse};
 use http::{Request, Response};
 use http_body_util::BodyExt;
 use hyper::body::Body;
 use std::future::poll_fn;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -96,7 +97,7 @@ where
     let start = move |((request, response), slot)| {
         let (interim, interim_rx) = interim_channel();
         let has_body = !AppBody::is_end_stream(Request::body(&request));
-        let handler = answer(request, interim);
+        let handler = pin_in_place(|| answer(request, interim));
         let cancelled = Arc::clone(counter);
         // counted here, because many more calls may be admitted before the task runs
         let memory = (count_call(), slot);
@@ -159,7 +160,7 @@ where
 async fn respond<B>(
     mut stream: SendResponse<Bytes>,
     mut interim: InterimReceiver,
-    handler: impl Future<Output = Response<B>>,
+    mut handler: Pin<Box<impl Future<Output = Response<B>>>>,
     has_body: bool,
     cancelled: Arc<AtomicU64>,
     send_timeout: Option<Duration>,
@@ -168,7 +169,6 @@ async fn respond<B>(
     B: Body<Data = Bytes> + Unpin,
     B::Error: ResetCode,
 {
-    let mut handler = pin!(handler);
     let response = loop {
         tokio::select! {
             biased;
