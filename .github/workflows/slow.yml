@@ -22,7 +22,7 @@ jobs:
       matrix:
         step: ${{ fromJSON(needs.list.outputs.steps) }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 180
+    timeout-minutes: 300
     container: { image: "rust:1-bookworm", options: --privileged --init }
     steps:
       # Earlier releases are built from the history.

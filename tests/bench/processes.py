@@ -72,6 +72,9 @@ class Process:
         sizes = dict(line.split()[:2] for line in self._proc("smaps_rollup").splitlines())
         return {"pss": int(sizes["Pss:"]), "anon": int(sizes["Anonymous:"])}
 
+    def descriptors(self) -> int:
+        return len(os.listdir(f"/proc/{self.pid}/fd"))
+
     def _proc(self, file):
         # A zombie still has a stat file, so check that the process is running.
         if not self.running():
@@ -91,6 +94,9 @@ class Process:
             return True
         except subprocess.TimeoutExpired:
             return False
+
+    def send(self, number: signal.Signals) -> None:
+        self._child.send_signal(number)
 
     def kill(self):
         self._child.kill()
