@@ -161,6 +161,8 @@ impl PresenceTracker {
         self.lapsed.remove(&workload);
         if let Some(row) = self.own.get(workload) {
             self.update(WorkloadRow { attached: false, ..WorkloadRow::clone(row) });
+            // after a pause, this gateway may learn of the drain before it learns of the move
+            self.drop_outdated_row(workload);
         }
     }
 

@@ -88,7 +88,7 @@ impl PresenceTracker {
 
     /// Removes the row of a sidecar that has moved to other gateways, and is draining there. They
     /// get its deregistration, after which this row would show it as healthy until its lease ends.
-    fn drop_outdated_row(&mut self, workload: WorkloadId) {
+    pub(super) fn drop_outdated_row(&mut self, workload: WorkloadId) {
         let is_outdated = |own: &Arc<WorkloadRow>| !own.attached && !own.is_draining();
         if self.own.get(workload).is_some_and(is_outdated)
             && self.get(workload).is_some_and(|best| best.row.attached && best.row.is_draining())
