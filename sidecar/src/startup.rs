@@ -229,7 +229,7 @@ async fn start(
         readiness: &readiness,
     };
     let hosts = capture.egress.hosts.clone();
-    let (quiescence, flows) = data_path.start(&runtime, listeners, capture, &metrics);
+    let (quiescence, flows, peers) = data_path.start(&runtime, listeners, capture, &metrics);
     drop(attached);
     let hot_restart = SidecarHotRestart::new(sockets, config.state_dir.clone(), ownership.clone());
     let hot_restart = hot_restart.run(readiness.clone(), control.clone(), drain, flows, hosts);
@@ -247,6 +247,7 @@ async fn start(
         ownership,
         force_close: admission.force_close,
         quiescence,
+        peers,
         exporter,
         tasks,
         data,

@@ -156,6 +156,15 @@ impl TrustMonitor {
         }
     }
 
+    /// Closes all connections, because this sidecar stops.
+    pub(crate) fn close_all(&self, text: &str) {
+        for monitored in self.connections() {
+            if monitored.connection.close_reason().is_none() {
+                close(&monitored.connection, CloseCode::GoingAway, text);
+            }
+        }
+    }
+
     /// A copy, to avoid holding the lock.
     fn connections(&self) -> Vec<Arc<MonitoredConnection>> {
         self.table.monitored.lock().values().cloned().collect()
@@ -174,6 +183,12 @@ impl TrustMonitor {
                 monitored.end(local_close);
             }
         }
+    }
+}
+
+impl std::fmt::Debug for TrustMonitor {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("TrustMonitor").finish_non_exhaustive()
     }
 }
 

@@ -58,21 +58,23 @@ pub(super) struct DataPathBuilder<'a> {
 }
 
 impl DataPathBuilder<'_> {
-    /// Starts both directions. Returns the detector for inbound quiescence, and the UDP proxy.
+    /// Starts both directions. Returns the detector for inbound quiescence, the UDP proxy, and the
+    /// monitor of the connections to peers.
     pub(super) fn start(
         mut self,
         runtime: &ListenerTasks,
         listeners: ConfiguredListeners,
         capture: CaptureServices,
         all: &Metrics,
-    ) -> (InboundQuiescence, Arc<FlowProxy>) {
+    ) -> (InboundQuiescence, Arc<FlowProxy>, TrustMonitor) {
         let discovery = Arc::new(ControlDiscovery::new(
             self.control.clone(),
             self.config,
             self.closed_sockets.clone(),
         ));
         let membership = Arc::new(self.membership(&discovery));
-        self.tasks.spawn_critical("trust", membership.trust.clone().run(self.tasks.token()));
+        let trust = membership.trust.clone();
+        self.tasks.spawn_critical("trust", trust.clone().run(self.tasks.token()));
         let app = AppConnector::new(self.config);
         let checked = self.check_health(&app, all);
         self.exchange_closed_ports(&app);
@@ -153,7 +155,7 @@ impl DataPathBuilder<'_> {
             readiness: self.readiness.clone(),
         };
         self.tasks.spawn("assigned services", follower.run());
-        (InboundQuiescence::new(&self.admission.metrics), outbound.flows)
+        (InboundQuiescence::new(&self.admission.metrics), outbound.flows, trust)
     }
 
     fn follow_controller(

@@ -1,6 +1,7 @@
 //! A running sidecar and its shutdown: drain inbound, drain outbound, then deregister.
 
 use super::quiescence::InboundQuiescence;
+use crate::peer::TrustMonitor;
 use crate::served_services::ServedPorts;
 use crate::socket_ownership::SocketOwnership;
 use causeway_control::ControlClient;
@@ -28,6 +29,7 @@ const LAST_CALLS: Duration = Duration::from_secs(1);
 const TASK_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long the last spans, and then the last access log lines, may take to be written.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+const STOPPED: &str = "the sidecar has stopped";
 
 /// A running sidecar. Dropping it aborts everything; [`RunningSidecar::shutdown`] is graceful.
 #[derive(Debug)]
@@ -49,6 +51,7 @@ pub(super) struct RunningSidecar {
     /// Closes the application connections that remain after the drain.
     pub(super) force_close: CancellationToken,
     pub(super) quiescence: InboundQuiescence,
+    pub(super) peers: TrustMonitor,
     pub(super) exporter: Option<OtlpExporter>,
     pub(super) tasks: Tasks,
     pub(super) data: Arc<Workers>,
@@ -121,7 +124,23 @@ impl RunningSidecar {
         }
     }
 
-    /// Drains and stops the sidecar, within `grace` plus about nine seconds.
+    /// Gateways drop the packets of a sidecar that has deregistered. A client that missed the close
+    /// would send calls that it cannot repeat elsewhere.
+    async fn close_peers(&self) {
+        self.wait_for_ready_tasks().await;
+        self.peers.close_all(STOPPED);
+        self.wait_for_ready_tasks().await;
+    }
+
+    /// Lets each worker run the tasks that have been woken.
+    async fn wait_for_ready_tasks(&self) {
+        let turns = self.data.handles().map(|worker| worker.spawn(tokio::task::yield_now()));
+        if timeout(CLOSE_TIMEOUT / 2, join_all(turns)).await.is_err() {
+            tracing::debug!("a worker is too busy to close its connections in time");
+        }
+    }
+
+    /// Drains and stops the sidecar, within `grace` plus about ten seconds.
     ///
     /// Stops accepting streams once clients know of the drain, and gives open ones `grace` to
     /// finish. Meanwhile outbound traffic continues, unless another process has taken over. Then
@@ -152,8 +171,9 @@ impl RunningSidecar {
             join_all(self.data.handles().map(|worker| self.quiescence.wait(worker))).await;
         }
         self.force_close.cancel();
+        self.close_peers().await;
         self.control.deregister().await;
-        self.endpoint.close(CloseCode::GoingAway, "the sidecar has stopped");
+        self.endpoint.close(CloseCode::GoingAway, STOPPED);
         if timeout(CLOSE_TIMEOUT, self.endpoint.wait_idle()).await.is_err() {
             tracing::debug!("not all peers acknowledged the close");
         }
