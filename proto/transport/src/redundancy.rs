@@ -73,9 +73,9 @@ pub(crate) fn mark_next(mark: TransmitMark) {
 /// The mark of one of quinn's tasks. If its transmit has to wait for the socket, the mark must not
 /// go to that of another connection.
 #[derive(Debug)]
-pub(crate) struct TaskMark(TransmitMark);
+pub(crate) struct PendingTransmitMark(TransmitMark);
 
-impl TaskMark {
+impl PendingTransmitMark {
     pub(crate) fn new() -> Self {
         Self(UNMARKED)
     }
@@ -134,7 +134,8 @@ mod tests {
 
     #[test]
     fn the_mark_of_a_waiting_transmit_stays_with_its_task() {
-        let (mut waiting, mut other) = (TaskMark::new(), TaskMark::new());
+        let mut waiting = PendingTransmitMark::new();
+        let mut other = PendingTransmitMark::new();
         waiting.scope(|| mark_next(TransmitMark { dscp: 46, ..UNMARKED }));
         assert_eq!(other.scope(take_mark).dscp, 0);
         assert_eq!(waiting.scope(take_mark).dscp, 46);

@@ -10,7 +10,7 @@ use super::socket::datagrams_per_call;
 use super::socket_readiness::WritableWaiter;
 use super::timer::LazyTimer;
 use crate::congestion::PacedTask;
-use crate::redundancy::TaskMark;
+use crate::redundancy::PendingTransmitMark;
 use causeway_runtime::workers::{current_worker, spawn_in_place};
 use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, TokioRuntime};
 use quinn_udp::{EcnCodepoint, Transmit};
@@ -159,7 +159,7 @@ impl Runtime for BatchingRuntime {
         let mut waiter = WritableWaiter::default();
         let mut backlog = BacklogReporter::new(&socket.backlog);
         let mut paced = PacedTask::default();
-        let mut mark = TaskMark::new();
+        let mut mark = PendingTransmitMark::new();
         let mut poll_task =
             move |cx: &mut Context<'_>| mark.scope(|| paced.poll(cx, |cx| task.as_mut().poll(cx)));
         spawn_in_place(poll_fn(move |cx| {

@@ -53,12 +53,13 @@ pub async fn record_upload() -> Vec<QuinnCall> {
 
     let tls = QuicClientConfig::try_from(identities.client("client", "server")).unwrap();
     let mut transport = TransportConfig::default();
-    transport.congestion_controller_factory(Arc::new(Recorder)).mtu_discovery_config(None);
+    transport.congestion_controller_factory(Arc::new(QuinnCallRecorder)).mtu_discovery_config(None);
     let mut config = ClientConfig::new(Arc::new(tls));
     config.transport_config(Arc::new(transport));
     let socket = UdpSocket::bind(loopback).unwrap();
     let client =
-        Endpoint::new(EndpointConfig::default(), None, socket, Arc::new(Recorder)).unwrap();
+        Endpoint::new(EndpointConfig::default(), None, socket, Arc::new(QuinnCallRecorder))
+            .unwrap();
 
     let send = async {
         let connecting = client.connect_with(config, server.local_addr().unwrap(), NAME);
@@ -78,10 +79,11 @@ pub async fn record_upload() -> Vec<QuinnCall> {
     CALLS.take()
 }
 
+/// A runtime and a congestion controller that record quinn's calls.
 #[derive(Debug)]
-struct Recorder;
+struct QuinnCallRecorder;
 
-impl Runtime for Recorder {
+impl Runtime for QuinnCallRecorder {
     fn new_timer(&self, at: Instant) -> Pin<Box<dyn AsyncTimer>> {
         TokioRuntime.new_timer(at)
     }
@@ -101,13 +103,13 @@ impl Runtime for Recorder {
     }
 }
 
-impl ControllerFactory for Recorder {
+impl ControllerFactory for QuinnCallRecorder {
     fn build(self: Arc<Self>, _: Instant, _: u16) -> Box<dyn Controller> {
         Box::new(Self)
     }
 }
 
-impl Controller for Recorder {
+impl Controller for QuinnCallRecorder {
     fn on_sent(&mut self, at: Instant, bytes: u64, _: u64) {
         record(QuinnCall::OnSent { at, bytes: bytes.try_into().unwrap() });
     }
