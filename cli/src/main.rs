@@ -1,43 +1,8 @@
-//! The `causeway` binary: runs the mesh processes and the operator commands.
-//!
-//! This crate owns the command line, help and output. The processes are implemented in
-//! `causeway-gateway` and `causeway-sidecar`, and the operator commands call the gateway's admin
-//! API.
-//!
-//! `args.rs` dispatches to one file per command in `commands/`, or to `demo/`. They share
-//! `context.rs` (which cluster), `api/` and `kube/` (how to reach it), `output/` and `error.rs`.
+//! The `causeway` binary. Its commands are in `causeway-cli`, so that they can be optimized for
+//! size: the level of this crate applies to the whole program when it is linked.
 
 #![forbid(unsafe_code)]
-// Other systems leave the code unused that only gateways and sidecars need.
-#![cfg_attr(not(target_os = "linux"), allow(dead_code))]
 
-mod api;
-mod args;
-mod commands;
-mod context;
-mod demo;
-mod error;
-mod kube;
-mod output;
-mod stop_request;
-mod value_parsers;
-
-use args::CausewayCli;
-use clap::{CommandFactory, FromArgMatches};
-use std::process::ExitCode;
-
-fn main() -> ExitCode {
-    causeway_runtime::release::set(env!("CAUSEWAY_RELEASE"));
-    causeway_wire::view::VersionInfo::set_release(env!("CAUSEWAY_RELEASE"));
-    match parse_arguments() {
-        Ok(cli) => cli.run().unwrap_or_else(|error| output::report_error(&error)),
-        Err(usage) => output::report_usage(usage),
-    }
-}
-
-fn parse_arguments() -> Result<CausewayCli, clap::Error> {
-    let mut matches = args::with_grouped_help(CausewayCli::command()).try_get_matches()?;
-    kube::note_namespace(&matches);
-    CausewayCli::from_arg_matches_mut(&mut matches)
-        .map_err(|error| error.format(&mut CausewayCli::command()))
+fn main() -> std::process::ExitCode {
+    causeway_cli::run(env!("CAUSEWAY_RELEASE"))
 }

@@ -23,7 +23,7 @@ pub struct Crate {
 }
 
 /// The layer of the tests, which may use everything. A crate under `tests/` needs no row.
-const TESTS: u8 = 9;
+const TESTS: u8 = 10;
 const MODEL: &[&str] = &["proto/model"];
 const MODEL_POLICY: &[&str] = &["proto/model", "proto/policy"];
 const GATEWAY_STATE: &[&str] = &["gateway/state"];
@@ -106,7 +106,8 @@ pub const CRATES: &[Crate] = &[
     row("causeway-inject", "kubernetes/inject", 5).below(1).using(&["sidecar/config"]),
     row("causeway-istio", "kubernetes/istio", 2).using(MODEL_POLICY).pure(),
     row("causeway-controller", "kubernetes/controller", 8).below(8),
-    row("causeway", "cli", 8).below(8),
+    row("causeway-cli", "cli/lib", 8).below(8),
+    row("causeway", "cli", 9).using(&["cli/lib"]).below(2),
 ];
 
 /// Libraries that one crate alone may use, and that crate.

@@ -1,7 +1,7 @@
 //! Checks that apply to all commands: help texts, examples and flags.
 
 mod docs;
-#[path = "../../tests/support/name_arguments.rs"]
+#[path = "../../../tests/support/name_arguments.rs"]
 mod name_arguments;
 mod reference;
 
@@ -255,7 +255,7 @@ fn keys(text: &str, flag: fn(&str, &str) -> String) -> BTreeSet<String> {
 
 #[test]
 fn gateway_flags_file_keys_and_the_example_agree() {
-    let example = all_settings(include_str!("../../../deploy/examples/gateway.toml"));
+    let example = all_settings(include_str!("../../../../deploy/examples/gateway.toml"));
     assert_eq!(keys(&example, |_, key| key.to_owned()), setting_flags("gateway"));
     let has_unknown_key = |text: &str| {
         let file = tempfile::NamedTempFile::new().unwrap();
@@ -272,7 +272,7 @@ fn sidecar_flags_file_keys_and_the_example_agree() {
     let flags = setting_flags("sidecar");
     let settings = <causeway_sidecar::SidecarConfig as causeway_runtime::Settings>::describe();
     assert_eq!(flags, settings.into_iter().map(|setting| setting.key).collect());
-    let example = all_settings(include_str!("../../../deploy/examples/sidecar.toml"));
+    let example = all_settings(include_str!("../../../../deploy/examples/sidecar.toml"));
     let keys = keys(&example, |table, key| format!("{table}.{key}"));
     assert_eq!(keys.difference(&flags).next(), None);
 }

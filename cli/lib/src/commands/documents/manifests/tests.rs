@@ -11,7 +11,7 @@ fn values(text: &str) -> Result<Vec<Value>, YamlSyntaxError> {
 #[test]
 fn values_are_read_as_kubectl_read_them() {
     let mut wrong = Vec::new();
-    for row in include_str!("../../../../tests/manifests/recorded.jsonl").lines() {
+    for row in include_str!("../../../../../tests/manifests/recorded.jsonl").lines() {
         let row: Value = serde_json::from_str(row).unwrap();
         let found = values(&format!("value: {}\n", row[0].as_str().unwrap()));
         if found.as_ref().ok().map(|found| &found[0]["value"]) != row.get(1) {

@@ -6,6 +6,7 @@ pub(crate) use command_groups::with_grouped_help;
 
 use crate::{commands, demo};
 use anyhow::Result;
+use causeway_runtime::release;
 use clap::{CommandFactory, Parser, Subcommand};
 use std::process::ExitCode;
 
@@ -32,7 +33,7 @@ Exit codes:
 
 /// Connects services across clusters into one mesh over QUIC, encrypted end to end.
 #[derive(Debug, Parser)]
-#[command(name = "causeway", version = env!("CAUSEWAY_RELEASE"), after_help = AFTER_HELP)]
+#[command(name = "causeway", version = release::current(), after_help = AFTER_HELP)]
 pub(crate) struct CausewayCli {
     #[command(subcommand)]
     command: Command,

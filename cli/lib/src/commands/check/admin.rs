@@ -9,9 +9,6 @@ use std::time::{Instant, SystemTime};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc2822;
 
-/// The release of this binary.
-const RELEASE: &str = env!("CAUSEWAY_RELEASE");
-
 /// Runs the checks. Also returns the gateway's status if it responded.
 pub(super) fn check(api: &AdminClient) -> (Vec<CheckResult>, Option<StatusResponse>) {
     let start = Instant::now();
@@ -85,11 +82,12 @@ fn check_clock(date: Option<&str>, now: SystemTime) -> CheckResult {
 
 fn check_release(gateway_release: &str) -> CheckResult {
     let finding = CheckBuilder::new("release of this command");
-    if gateway_release == RELEASE {
-        return finding.ok(format!("{RELEASE}, same as the gateway"));
+    let release = causeway_runtime::release::current();
+    if gateway_release == release {
+        return finding.ok(format!("{release}, same as the gateway"));
     }
     finding.warning(
-        format!("{RELEASE} here, {gateway_release} at the gateway"),
+        format!("{release} here, {gateway_release} at the gateway"),
         "a CLI from a different release may not understand every response",
         "use the CLI from the gateway's release; upgrade gateways one at a time",
     )
@@ -130,7 +128,7 @@ mod tests {
 
     #[test]
     fn another_release_is_a_warning() {
-        assert_eq!(check_release(RELEASE).state, CheckState::Ok);
+        assert_eq!(check_release(causeway_runtime::release::current()).state, CheckState::Ok);
         assert_eq!(check_release("9.9.9").state, CheckState::Warning);
     }
 }

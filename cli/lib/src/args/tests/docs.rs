@@ -9,7 +9,7 @@ use std::path::Path;
 
 /// The name and text of each page.
 pub(super) fn pages() -> Vec<(String, String)> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let directories = ["docs", "docs/internals", "docs/reference"];
     let entries = directories.iter().flat_map(|name| fs::read_dir(root.join(name)).unwrap());
     let files = entries.map(|entry| entry.unwrap().path());

@@ -4,7 +4,7 @@ use super::super::{inner, list_summary, type_summary};
 use causeway_documents::{KindScope, kinds, stored_kind};
 use serde_json::Value;
 
-const COMMAND: &str = "UPDATE_GOLDEN=1 cargo test -p causeway documents_reference";
+const COMMAND: &str = "UPDATE_GOLDEN=1 cargo test -p causeway-cli documents_reference";
 
 /// Adds a table of the fields of the mapping at `path`, then the tables of nested mappings.
 fn add_tables(path: &str, mapping: &Value, page: &mut String) {
@@ -77,7 +77,7 @@ fn documents_reference_is_current() {
         ));
         add_tables("spec", &kind.schema["properties"]["spec"], &mut page);
     }
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/documents.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/documents.md");
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(path, &page).unwrap();
     }

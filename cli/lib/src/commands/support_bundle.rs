@@ -77,7 +77,7 @@ impl Args {
             }
         }
         let names = parts.keys().cloned().collect();
-        let release = env!("CAUSEWAY_RELEASE");
+        let release = causeway_runtime::release::current();
         let mut bundle =
             json!({ "created": now, "client_release": release, "errors": errors, "parts": parts });
         masking::mask(&mut bundle, &api.current().access().file.credential);

@@ -174,7 +174,7 @@ mod tests {
     /// The example manifests. `tests/mesh` also converts them, using real processes.
     fn examples() -> Vec<PathBuf> {
         let examples_dir =
-            Path::new(env!("CARGO_MANIFEST_DIR")).join("../kubernetes/istio/examples");
+            Path::new(env!("CARGO_MANIFEST_DIR")).join("../../kubernetes/istio/examples");
         let files = std::fs::read_dir(examples_dir).unwrap().map(|entry| entry.unwrap().path());
         let mut inputs: Vec<PathBuf> = files.filter(|path| !path.ends_with("expected")).collect();
         inputs.sort();

@@ -5,11 +5,11 @@ use causeway_runtime::Settings;
 use causeway_runtime::config::{PodUse, SettingInfo};
 use causeway_sidecar::config::{HealthCheckSettings, IngressSettings, SidecarConfig};
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/configuration.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/configuration.md");
 
 const INTRODUCTION: &str = "# Configuration
 
-<!-- Generated. To update it, run `UPDATE_GOLDEN=1 cargo test -p causeway reference`. -->
+<!-- Generated. To update it, run `UPDATE_GOLDEN=1 cargo test -p causeway-cli reference`. -->
 
 `causeway gateway` and `causeway sidecar` read flags and the TOML file given with `--config`. A flag
 takes precedence over its environment variable, and both over the file. `--check` reports all

@@ -4,8 +4,8 @@ use crate::args::CausewayCli;
 use crate::args::command_groups::GROUPS;
 use clap::{Arg, Command, CommandFactory};
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/cli.md");
-const UPDATE: &str = "UPDATE_GOLDEN=1 cargo test -p causeway --bin causeway reference";
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/cli.md");
+const UPDATE: &str = "UPDATE_GOLDEN=1 cargo test -p causeway-cli reference";
 /// The heading of the flags that most commands have. They are listed once.
 const SHARED: &str = "Cluster selection";
 
