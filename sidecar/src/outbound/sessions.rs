@@ -33,13 +33,24 @@ pub(super) struct ResumableSession {
     pub(super) verified_at: Instant,
 }
 
+impl ResumableSession {
+    /// Whether it is recent, and `own` is still the certificate that it was made with.
+    fn is_usable(&self, own: &Weak<Svid>) -> bool {
+        self.verified_at.elapsed() < TICKET_LIFETIME
+            && SystemTime::now() < self.valid_until
+            && self.own.ptr_eq(own)
+    }
+}
+
 /// The sessions by endpoint.
 #[derive(Default)]
 pub(crate) struct ResumableSessions(Mutex<FxHashMap<(ClusterId, WorkloadId), ResumableSession>>);
 
 impl ResumableSessions {
+    /// Also drops the unusable sessions, because nobody takes those of a stopped endpoint.
     pub(super) fn insert(&self, session: ResumableSession) {
         let mut sessions = self.0.lock();
+        sessions.retain(|_, kept| kept.is_usable(&session.own));
         sessions.insert((session.early.hello.cluster, session.early.hello.instance), session);
         if sessions.len() > MAX_SESSIONS {
             let oldest =
@@ -48,18 +59,59 @@ impl ResumableSessions {
         }
     }
 
-    /// Removes the session with an endpoint. Returns it if it is recent, and `own` is still the
-    /// certificate that it was made with.
+    /// Removes the session with an endpoint. Returns it if it is usable with `own`.
     pub(super) fn take(
         &self,
         cluster: ClusterId,
         instance: WorkloadId,
         own: &Arc<Svid>,
     ) -> Option<ResumableSession> {
-        self.0.lock().remove(&(cluster, instance)).filter(|session| {
-            session.verified_at.elapsed() < TICKET_LIFETIME
-                && SystemTime::now() < session.valid_until
-                && session.own.ptr_eq(&Arc::downgrade(own))
-        })
+        let session = self.0.lock().remove(&(cluster, instance));
+        session.filter(|session| session.is_usable(&Arc::downgrade(own)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use causeway_wire::data::{DataHello, EarlyDataPolicy, own_version};
+    use rustls::RootCertStore;
+    use rustls::crypto::aws_lc_rs::default_provider;
+
+    fn session(instance: u64, valid_until: SystemTime) -> ResumableSession {
+        let tls = ClientConfig::builder_with_provider(Arc::new(default_provider()))
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_root_certificates(RootCertStore::empty())
+            .with_no_client_auth();
+        let hello = DataHello {
+            version: own_version(),
+            cluster: ClusterId::new(1).unwrap(),
+            instance: WorkloadId(instance),
+            direct: Vec::new(),
+        };
+        ResumableSession {
+            tls: Arc::new(tls),
+            server_name: String::new(),
+            early: EarlyHello { hello, early_data: EarlyDataPolicy::Safe },
+            details: HelloDetails::default(),
+            identity: "spiffe://iad.mesh/ns/shop/sa/web".parse().unwrap(),
+            chain: Vec::new(),
+            own: Weak::new(),
+            valid_until,
+            verified_at: Instant::now(),
+        }
+    }
+
+    #[test]
+    fn an_expired_session_is_dropped_although_nobody_takes_it() {
+        let sessions = ResumableSessions::default();
+        let now = SystemTime::now();
+        sessions.insert(session(1, now + TICKET_LIFETIME));
+        sessions.insert(session(2, now));
+        sessions.insert(session(3, now + TICKET_LIFETIME));
+        let mut kept: Vec<u64> = sessions.0.lock().keys().map(|(_, id)| id.0).collect();
+        kept.sort_unstable();
+        assert_eq!(kept, [1, 3]);
     }
 }
