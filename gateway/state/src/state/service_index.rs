@@ -3,6 +3,7 @@
 //! Lets a service list start at any name without scanning earlier ones, and lets a watch find the
 //! services to re-read. `service_views` builds the service details.
 
+mod change_log;
 mod recent;
 
 use super::ClusterReplica;
@@ -10,47 +11,16 @@ use causeway_catalog::{Catalog, CatalogEvent, EventReplay};
 use causeway_links::PeerImports;
 use causeway_model::{NodeId, Revision, ServiceName};
 use causeway_presence::Incarnation;
+use change_log::ServiceChangeLog;
 use parking_lot::Mutex;
 use recent::{RETENTION, RecentChanges};
 use std::cmp::Reverse;
-use std::collections::{BinaryHeap, VecDeque};
+use std::collections::BinaryHeap;
 use std::fmt;
 use std::ops::Bound;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Instant;
-
-/// Capacity of the change log. When a link goes stale all its services change, up to 10,000 by
-/// default.
-const MAX_CHANGES: usize = 32_768;
-
-#[derive(Debug, Default)]
-struct ServiceChangeLog {
-    newest: VecDeque<ServiceName>,
-    /// Number of evicted changes, which is also the index of the oldest retained one.
-    evicted: u64,
-    recent: RecentChanges,
-}
-
-impl ServiceChangeLog {
-    fn record(&mut self, name: ServiceName) {
-        if self.newest.len() >= MAX_CHANGES {
-            self.newest.pop_front();
-            self.evicted += 1;
-        }
-        self.newest.push_back(name);
-    }
-
-    fn latest(&self) -> u64 {
-        self.evicted + self.newest.len() as u64
-    }
-
-    /// The changes after the first `seen`. `None` if they were evicted or `seen` is in the future.
-    fn since(&self, seen: u64) -> Option<impl Iterator<Item = &ServiceName>> {
-        let skip = usize::try_from(seen.checked_sub(self.evicted)?).ok()?;
-        (skip <= self.newest.len()).then(|| self.newest.range(skip..))
-    }
-}
 
 /// Up to `limit` local or imported service names in order, starting at `from`. Merges the sorted
 /// catalog and imports without scanning earlier names.
@@ -162,6 +132,7 @@ pub enum ChangedServices {
 pub struct ServiceIndex {
     replica: Arc<ClusterReplica>,
     log: Mutex<ServiceChangeLog>,
+    recent: Mutex<RecentChanges>,
     incarnation: Incarnation,
 }
 
@@ -169,6 +140,7 @@ impl ServiceIndex {
     pub(super) fn new(replica: Arc<ClusterReplica>) -> Self {
         Self {
             log: Mutex::default(),
+            recent: Mutex::default(),
             incarnation: Incarnation(replica.node.incarnation()),
             replica,
         }
@@ -177,10 +149,10 @@ impl ServiceIndex {
     /// Logs that the offers or endpoints of `names` changed, for watches of the admin API.
     pub(super) fn record(&self, names: &[ServiceName]) {
         let now = Instant::now();
-        let mut changes = self.log.lock();
+        let (mut log, mut recent) = (self.log.lock(), self.recent.lock());
         for name in names {
-            changes.recent.record(now, name);
-            changes.record(name.clone());
+            log.record(name);
+            recent.record(now, name);
         }
     }
 
@@ -227,7 +199,7 @@ impl ServiceIndex {
 
     /// Whether this process has run for a day without seeing the endpoints of `name` change.
     pub fn is_unchanged_for_a_day(&self, name: &ServiceName) -> bool {
-        self.replica.uptime() >= RETENTION && !self.log.lock().recent.contains(Instant::now(), name)
+        self.replica.uptime() >= RETENTION && !self.recent.lock().contains(Instant::now(), name)
     }
 }
 
@@ -255,22 +227,6 @@ mod tests {
 
     fn name(text: &str) -> ServiceName {
         text.parse().unwrap()
-    }
-
-    #[test]
-    fn the_change_log_is_bounded() {
-        let mut changes = ServiceChangeLog::default();
-        for _ in 0..MAX_CHANGES + 2 {
-            changes.record(name("a.b"));
-        }
-        changes.record(name("c.d"));
-        let latest = changes.latest();
-        assert_eq!((latest, changes.evicted), (MAX_CHANGES as u64 + 3, 3));
-        let since = |seen| changes.since(seen).map(|names| names.cloned().collect::<Vec<_>>());
-        assert_eq!(since(latest - 1), Some(vec![name("c.d")]));
-        assert_eq!(since(latest), Some(Vec::new()));
-        assert_eq!((since(2), since(latest + 1)), (None, None));
-        assert_eq!(since(3).unwrap().len(), MAX_CHANGES);
     }
 
     #[test]
