@@ -28,19 +28,23 @@ pub use waiting_budget::{MemoryLimitError, WaitingConnectionPermit};
 
 use crate::clock::next_tick;
 use std::convert::Infallible;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const TRIM_INTERVAL: Duration = Duration::from_secs(4);
 const CRITICAL_TRIM_INTERVAL: Duration = Duration::from_secs(1);
-/// A process with less private memory has too little to return, in bytes.
-const TRIM_ABOVE: usize = 16 << 20;
+/// A process with less private memory has little to return, in bytes.
+const SMALL_PROCESS: usize = 16 << 20;
+const SMALL_PROCESS_TRIM_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Returns freed memory to the system every few seconds, and refills the reserve.
+/// Returns freed memory to the system regularly, and refills the reserve.
 pub async fn trim_periodically() -> Infallible {
+    let mut trimmed = Instant::now();
     loop {
         next_tick(if is_critical() { CRITICAL_TRIM_INTERVAL } else { TRIM_INTERVAL }).await;
-        if private_bytes() > Some(TRIM_ABOVE) {
+        if trimmed.elapsed() >= SMALL_PROCESS_TRIM_INTERVAL || private_bytes() > Some(SMALL_PROCESS)
+        {
             trim();
+            trimmed = Instant::now();
         }
         if !is_critical() {
             reserve::reset();

@@ -44,6 +44,8 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// After this many handshakes and a pause, their memory is returned to the operating system.
 const TRIM_HANDSHAKES: usize = 64;
 const TRIM_PAUSE: Duration = Duration::from_secs(3);
+/// After this long, fewer handshakes are enough.
+const TRIM_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The permission to run one handshake.
 pub(super) struct HandshakeSlot(OwnedSemaphorePermit);
@@ -69,6 +71,7 @@ pub(super) struct HandshakeAdmission<'a> {
     leader_seen_at: Instant,
     /// Handshakes since memory was last returned.
     untrimmed: usize,
+    trimmed_at: Instant,
 }
 
 impl<'a> HandshakeAdmission<'a> {
@@ -83,6 +86,7 @@ impl<'a> HandshakeAdmission<'a> {
             next_pause: Duration::ZERO,
             leader_seen_at: Instant::now(),
             untrimmed: 0,
+            trimmed_at: Instant::now(),
         }
     }
 
@@ -106,17 +110,23 @@ impl<'a> HandshakeAdmission<'a> {
                 self.paused_until = Instant::now() + std::mem::take(&mut self.next_pause);
                 return admitted;
             }
-            // A trim takes longer with more connections, so it must be rarer.
-            let needs_trim = self.untrimmed >= TRIM_HANDSHAKES + endpoint.open_connections() / 8;
             tokio::select! {
                 incoming = endpoint.accept() => self.handle_arrival(incoming?),
                 () = sleep(RECHECK_INTERVAL), if waiting > 0 => {}
-                () = sleep(TRIM_PAUSE), if needs_trim => {
+                () = sleep(TRIM_PAUSE), if self.needs_trim() => {
                     self.untrimmed = 0;
+                    self.trimmed_at = Instant::now();
                     tokio::task::spawn_blocking(causeway_runtime::memory::trim);
                 }
             }
         }
+    }
+
+    fn needs_trim(&self) -> bool {
+        let handshakes =
+            if self.trimmed_at.elapsed() < TRIM_INTERVAL { TRIM_HANDSHAKES } else { 1 };
+        // A trim takes longer with more connections, so it must be rarer.
+        self.untrimmed >= handshakes + self.state.endpoint.open_connections() / 8
     }
 
     /// Gives open connections their turn between any two handshakes.
