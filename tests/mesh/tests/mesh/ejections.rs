@@ -16,8 +16,10 @@ const WATCHED: Duration = Duration::from_millis(1500);
 const TRIALS: u64 = 2;
 /// Maximum duration of a connection. Healthy endpoints keep it within this limit.
 const QUICK: Duration = Duration::from_secs(1);
+/// The default of `balance.consecutive-failures`.
+const EJECTED_AFTER: usize = 3;
 /// Connections that may fail before the endpoint is ejected, plus those in flight at that time.
-const BREAKS: usize = 3 + 4;
+const BREAKS: usize = EJECTED_AFTER + 4;
 /// Enables the balancer's debug log, which names ejected endpoints.
 const LOG: &str = "info,causeway_sidecar::balance=debug";
 
@@ -81,6 +83,9 @@ fn fails(ten: &mut TenEndpoints, at: usize, mood: Behavior) -> Vec<String> {
         // The endpoint's sidecar noticed the closed port before a connection was refused.
         ten.endpoints[at].sidecar.process.wait_log("the application is unhealthy");
         assert!(who.is_empty(), "no connection failed");
+    } else if (1..EJECTED_AFTER).contains(&failed.len()) {
+        // Its first failures were also slow, so the balancer avoided it without an ejection.
+        assert!(who.len() <= 1, "only {name} is to blame: {who:?}");
     } else {
         assert_eq!(who.len(), 1, "only {name} is to blame");
         assert!(ejections >= 1.0, "nobody was ejected");
