@@ -1773,7 +1773,7 @@ spec:
                           type: integer
                         ejectionTime:
                           nullable: true
-                          description: The time of the first ejection. It doubles up to balance.longest-ejection.
+                          description: The time of the first ejection. It doubles up to balance.max-ejection-time.
                           type: string
                         maxEjectedPercent:
                           nullable: true

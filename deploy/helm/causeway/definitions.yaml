@@ -1624,7 +1624,7 @@ spec:
                           type: integer
                         ejectionTime:
                           #0.3 nullable: true
-                          description: The time of the first ejection. It doubles up to balance.longest-ejection.
+                          description: The time of the first ejection. It doubles up to balance.max-ejection-time.
                           type: string
                         maxEjectedPercent:
                           #0.3 nullable: true

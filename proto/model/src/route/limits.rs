@@ -120,7 +120,7 @@ pub struct OutlierDetection {
     /// The failures in a row that eject an endpoint.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub consecutive_errors: Option<BoundedU32<1, 1_000_000>>,
-    /// The time of the first ejection. It doubles up to balance.longest-ejection.
+    /// The time of the first ejection. It doubles up to balance.max-ejection-time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ejection_time: Option<RouteDuration>,
     /// The largest share of ejected endpoints.
