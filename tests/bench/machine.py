@@ -5,6 +5,7 @@ import platform
 import shutil
 import subprocess
 import sys
+import time
 from datetime import datetime, timezone
 from pathlib import Path
 
@@ -75,9 +76,20 @@ def _cpu_times():
     return sum(times), times[7]
 
 
+def _busy_share() -> float:
+    """The share of all cores that is in use now. The load average would include the last run."""
+    began, idle = time.monotonic(), _idle_seconds()
+    time.sleep(1)
+    return max(0, 1 - (_idle_seconds() - idle) / (time.monotonic() - began) / (os.cpu_count() or 1))
+
+
+def _idle_seconds() -> float:
+    return float(Path("/proc/uptime").read_text().split()[1])
+
+
 def describe(arguments, versions):
     """Describes the conditions of the run, for interpreting the results."""
-    load = os.getloadavg()[0]
+    busy = _busy_share()
     facts = {
         "date": datetime.now(timezone.utc).strftime("%Y-%m-%d %H:%M UTC"),
         "machine": (
@@ -87,9 +99,9 @@ def describe(arguments, versions):
         "kernel": ", ".join(f"{key.rpartition('.')[2]} {_sysctl(key)}" for key in _SYSCTLS),
         "versions": ", ".join(f"{name} {version}" for name, version in versions.items()),
         "run": arguments,
-        "load before the run": f"{load:.2f}",
+        "CPU in use before the run": f"{busy:.0%}",
     }
-    if load > 0.5:
+    if busy > 0.1:
         facts["caution"] = (
             "the machine was busy: only the ratios are meaningful, and they may be inaccurate"
         )

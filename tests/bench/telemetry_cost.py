@@ -50,16 +50,16 @@ class _Discard(BaseHTTPRequestHandler):
 
 
 @dataclass
-class Build:
-    """A binary. With a receiver, it runs with all telemetry."""
+class TelemetrySetup:
+    """With a receiver, processes export over OTLP and have Istio's metrics."""
 
     binary: Path
     workdir: Path
     receiver: Optional[Receiver]  # noqa: UP045 (Python 3.9)
 
     def __post_init__(self) -> None:
-        # How a binary got into the page cache changes the PSS of its processes by several MiB. So
-        # both are copied, and then read from the disk, as after a reboot.
+        # Setups must not share the binary's pages, and how these got into the page cache changes
+        # the PSS by several MiB. So each has a copy that is read from the disk, as after a reboot.
         self.binary = Path(shutil.copy(self.binary, tempfile.mkdtemp(dir=self.workdir)))
         with self.binary.open("rb") as file:
             os.fsync(file.fileno())
@@ -80,34 +80,34 @@ class SecondSetup(WebOnly):
     web, iperf = ("127.0.0.1", 18081), ("127.0.0.1", 15281)
 
 
-def compare_requests(builds: tuple[Build, Build], log: str, runs: int, seconds: int) -> None:
+def compare_requests(setups: tuple[TelemetrySetup, TelemetrySetup], log: str, runs: int, seconds: int) -> None:
     """Prints the CPU time of all processes per HTTP request, and the sidecars' memory."""
     samples: tuple[list[dict[str, float]], ...] = ([], [])
     for run in range(runs):
         order = (0, 1) if run % 2 else (1, 0)
-        for index, sample in zip(order, _run([builds[n] for n in order], log, seconds)):
+        for index, sample in zip(order, _run([setups[n] for n in order], log, seconds)):
             samples[index].append(sample)
         print(log, run, samples[0][-1], samples[1][-1], file=sys.stderr)
     before, after = ({key: median(s[key] for s in of) for key in of[0]} for of in samples)
     logged = "with the access log" if log == "info" else "without it"
     change = f"{after['cpu'] / before['cpu'] - 1:+.1%}"
-    _row(f"CPU time per request, {logged}, µs", before["cpu"], after["cpu"], change, "< 5%")
-    for name, side in zip(SAME_CLUSTER, ("Client", "Server")) if log == "info" else ():
+    _row(f"Export: CPU time per request, {logged}, µs", before["cpu"], after["cpu"], change)
+    for name, side in zip(SAME_CLUSTER, ("client", "server")) if log == "info" else ():
         change = f"{after[name] - before[name]:+.1f}"
-        _row(f"{side} sidecar, PSS, MiB", before[name], after[name], change, "< 3")
+        _row(f"Export: PSS of the {side}'s sidecar, MiB", before[name], after[name], change)
 
 
-def _run(builds: list[Build], log: str, seconds: int) -> list[dict[str, float]]:
-    (receiver,) = (build.receiver for build in builds if build.receiver)
+def _run(setups: list[TelemetrySetup], log: str, seconds: int) -> list[dict[str, float]]:
+    (receiver,) = (setup.receiver for setup in setups if setup.receiver)
     exported = receiver.span_requests
     with ExitStack() as stack:
         meshes = []
-        for build, setup in zip(builds, (WebOnly, SecondSetup)):
-            mesh = setup(build.workdir, build.binary, 1452)
+        for setup, layout in zip(setups, (WebOnly, SecondSetup)):
+            mesh = layout(setup.workdir, setup.binary, 1452)
             stack.callback(shutil.rmtree, mesh.workdir)
             mesh.log = log
             # more often than by default, so that each run includes a push of the metrics
-            build.configure(mesh, list(SAME_CLUSTER), interval="5s")
+            setup.configure(mesh, list(SAME_CLUSTER), interval="5s")
             meshes.append(stack.enter_context(mesh).up())
         samples = [
             {"cpu": cpu} | {name: mesh[name].memory()["pss"] / 1024 for name in SAME_CLUSTER}
@@ -142,46 +142,48 @@ class ServiceRing(Mesh):
             process.kill()
         super().stop()
 
+    def edges(self) -> int:
+        return len(json.loads(self.run_cli("edges", "--context", IAD.name, "-o", "json"))["edges"])
+
     def listeners(self) -> list[tuple[str, int]]:
         ports = range(FIRST_PORT + 1, FIRST_PORT + CALLEES + 1)
         return [(IAD.sidecar(number), port) for number in range(SIDECARS) for port in ports]
 
 
-def compare_gateways(builds: tuple[Build, Build], seconds: int) -> None:
-    """Prints the memory of a gateway with 100 sidecars and services, and of those sidecars."""
-    # The baseline keeps no history, so a minute is enough for it.
-    before, after = _gateway(builds[0], min(seconds, 60)), _gateway(builds[1], seconds)
-    rows = (
-        (f"Gateway with {SIDECARS} sidecars and services after {seconds} s, PSS, MiB", "< 10"),
-        ("The same without pages of files, which the kernel may have evicted", "< 10"),
-        ("The median of its sidecars, PSS, MiB", "< 3"),
-    )
-    for (what, goal), old, new in zip(rows, before, after):
-        _row(what, old, new, f"{new - old:+.1f}", goal)
+def measure_statistics(setup: TelemetrySetup, seconds: int) -> None:
+    """Prints the memory of a gateway and its 100 sidecars, before and after traffic."""
+    with ServiceRing(setup.workdir, setup.binary, 1452) as mesh:
+        setup.configure(mesh, [sidecar_name(IAD, number) for number in range(SIDECARS)])
+        before = _memory(mesh.up())
+        _fill(mesh, seconds)
+        after = _memory(mesh)
+    for what, old in before.items():
+        new = after[what]
+        _row(f"{seconds} s of statistics: {what}, MiB", old, new, f"{new - old:+.1f}")
 
 
-def _gateway(build: Build, seconds: int) -> tuple[float, float, float]:
-    with ServiceRing(build.workdir, build.binary, 1452) as mesh:
-        build.configure(mesh, [sidecar_name(IAD, number) for number in range(SIDECARS)])
-        mesh.up()
-        end = time.monotonic() + seconds
-        while time.monotonic() < end:
-            due = time.monotonic() + 1
-            for host, port in mesh.listeners():
-                backends.responds(host, port)
-            # what an open dashboard asks for
-            for command in ("stat", "edges") if build.receiver else ("services",):
-                mesh.run_cli(command, "--context", IAD.name, "-o", "json")
-            time.sleep(max(0, due - time.monotonic()))
-        if build.receiver:
-            edges = json.loads(mesh.run_cli("edges", "--context", IAD.name, "-o", "json"))["edges"]
-            if len(edges) != SIDECARS * CALLEES:
-                raise BenchError(f"the gateway has {len(edges)} of {SIDECARS * CALLEES} edges")
-        sidecars = mesh.memory()
-        gateway = sidecars.pop("gateway-iad")
-        typical = median(memory["pss"] for memory in sidecars.values())
-        return gateway["pss"] / 1024, gateway["anon"] / 1024, typical / 1024
+def _fill(mesh: ServiceRing, seconds: int) -> None:
+    end = time.monotonic() + seconds
+    while time.monotonic() < end:
+        due = time.monotonic() + 1
+        for host, port in mesh.listeners():
+            backends.responds(host, port)
+        # what an open dashboard asks for
+        for command in ("stat", "edges"):
+            mesh.run_cli(command, "--context", IAD.name, "-o", "json")
+        time.sleep(max(0, due - time.monotonic()))
+    mesh.wait_until(lambda: mesh.edges() == SIDECARS * CALLEES, "the gateway has all edges")
 
 
-def _row(what: str, before: float, after: float, change: str, goal: str) -> None:
-    print(f"| {what} | {before:.1f} | {after:.1f} | {change} | {goal} |", flush=True)
+def _memory(mesh: ServiceRing) -> dict[str, float]:
+    sidecars = mesh.memory()
+    gateway = sidecars.pop("gateway-iad")
+    return {
+        f"PSS of a gateway with {SIDECARS} sidecars and services": gateway["pss"] / 1024,
+        "its anonymous memory": gateway["anon"] / 1024,
+        "median PSS of its sidecars": median(each["pss"] for each in sidecars.values()) / 1024,
+    }
+
+
+def _row(what: str, before: float, after: float, change: str) -> None:
+    print(f"| {what} | {before:.1f} | {after:.1f} | {change} |", flush=True)
