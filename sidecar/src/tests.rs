@@ -2,6 +2,7 @@
 
 mod access;
 mod balance;
+mod broken_responses;
 mod client_limits;
 mod close_and_reset;
 mod compression;

@@ -53,6 +53,9 @@ pub(crate) enum HttpFrameKind {
     Reset,
     /// A load report, before a response head. Older releases skip it.
     Load,
+    /// The application's connection broke. It announces a payload that never follows, so older
+    /// releases see a truncated message.
+    Abort,
 }
 
 impl HttpFrameKind {
@@ -61,7 +64,7 @@ impl HttpFrameKind {
     }
 
     pub(crate) fn from_byte(byte: u8) -> Option<Self> {
-        [Self::Head, Self::Data, Self::Trailers, Self::Reset, Self::Load]
+        [Self::Head, Self::Data, Self::Trailers, Self::Reset, Self::Load, Self::Abort]
             .into_iter()
             .find(|kind| kind.to_byte() == byte)
     }
@@ -123,6 +126,11 @@ pub fn encode_reset(code: u32) -> Vec<Bytes> {
     header.into_iter().map(|header| [&header[..], &code.to_be_bytes()].concat().into()).collect()
 }
 
+/// Encodes the last frame of a message whose application's connection broke.
+pub(crate) fn encode_abort() -> Bytes {
+    Bytes::copy_from_slice(&[HttpFrameKind::Abort.to_byte(), 0, 0, 1])
+}
+
 /// Encodes body data as frames, each as a header buffer and a payload buffer.
 pub fn data(mut data: Bytes) -> Vec<Bytes> {
     let mut parts = Vec::with_capacity(2);
@@ -163,6 +171,8 @@ pub(crate) enum MessagePiece {
     Trailers(Bytes),
     /// The HTTP/2 error code with which the application reset the message.
     Reset(u32),
+    /// The application's connection broke.
+    Abort,
 }
 
 #[derive(Debug)]
@@ -268,6 +278,7 @@ impl HttpFrameDecoder {
         let length = u32::from_be_bytes([0, a, b, c]) as usize;
         let kind = HttpFrameKind::from_byte(kind);
         self.state = match kind {
+            Some(kind @ HttpFrameKind::Abort) => return Ok(self.complete_frame(kind, Bytes::new())),
             _ if length == 0
                 && !matches!(
                     kind,
@@ -304,6 +315,7 @@ impl HttpFrameDecoder {
             HttpFrameKind::Reset => {
                 MessagePiece::Reset(bytes[..].try_into().map_or(u32::MAX, u32::from_be_bytes))
             }
+            HttpFrameKind::Abort => MessagePiece::Abort,
             HttpFrameKind::Head | HttpFrameKind::Data => MessagePiece::Head(bytes),
         })
     }

@@ -1,6 +1,6 @@
 //! Writes an HTTP message to a QUIC stream, and reads the peer's message from it.
 
-use crate::frame::{HeadCodec, HttpFrameDecoder, MessagePiece, part, read_trailers};
+use crate::frame::{HeadCodec, HttpFrameDecoder, MessagePiece, encode_abort, part, read_trailers};
 use crate::head::EncodedLoad;
 use crate::headers::content_length;
 use crate::stream_error::{HttpFrameError, MessageReadError, MessageWriteError};
@@ -66,21 +66,32 @@ impl MessageWriter {
     /// the number of body bytes after each write.
     ///
     /// # Errors
-    /// The write or the body failed. The caller should then [abort](Self::abort) the stream.
+    /// The write or the body failed. The caller must then end the stream. If the body failed,
+    /// everything before that has been written.
     pub async fn write_body<B: Body<Data = Bytes> + Unpin>(
         &mut self,
         mut pending: Vec<Bytes>,
         body: &mut B,
         on_written: impl Fn(usize),
     ) -> Result<(), MessageWriteError<B::Error>> {
+        let mut failure = None;
         while !body.is_end_stream() {
             let Some(frame) = self.next_frame(&mut pending, body).await? else { break };
-            let (parts, count) = part(frame.map_err(MessageWriteError::Body)?)?;
+            let (parts, count) = match frame {
+                Ok(frame) => part(frame)?,
+                Err(error) => {
+                    failure = Some(error);
+                    break;
+                }
+            };
             pending.extend(parts);
             self.write_all(std::mem::take(&mut pending)).await?;
             on_written(count);
         }
         self.write_all(pending).await?;
+        if let Some(error) = failure {
+            return Err(MessageWriteError::Body(error));
+        }
         self.finish();
         Ok(())
     }
@@ -129,7 +140,20 @@ impl MessageWriter {
         let _ = self.send.stopped().await;
     }
 
-    /// Resets the stream with `code`.
+    /// Ends the message as broken. Unlike [`abort`](Self::abort), it lets the peer read everything
+    /// that was written, which must end with a whole frame.
+    pub async fn break_off(&mut self) {
+        // fails only if the peer stopped reading
+        let _ = self.write_all(vec![encode_abort()]).await;
+        self.finish();
+    }
+
+    /// Whether the stream is finished or reset.
+    pub fn has_ended(&self) -> bool {
+        self.ended
+    }
+
+    /// Resets the stream with `code`, which discards what the peer has not read.
     pub fn abort(&mut self, code: CloseCode) {
         let _ = self.send.reset(VarInt::from_u32(code.code()));
         self.ended = true;
@@ -275,6 +299,11 @@ impl<C: ChunkSource + Unpin> PeerBody<C> {
             Some(MessagePiece::Trailers(bytes)) => Some(Frame::trailers(read_trailers(bytes)?)),
             Some(MessagePiece::Reset(code)) => {
                 return Poll::Ready(Err(MessageReadError::ResetStream(code)));
+            }
+            Some(MessagePiece::Abort) => {
+                return Poll::Ready(Err(MessageReadError::Reset(
+                    CloseCode::TcpReset.code().into(),
+                )));
             }
             Some(MessagePiece::Head(_)) => {
                 return Poll::Ready(Err(MessageReadError::UnexpectedFrame("a head within a body")));

@@ -10,13 +10,22 @@ use causeway_model::ReasonCode;
 use causeway_transport::DataRecvStream;
 use http_body_util::BodyExt;
 use std::io;
+use std::pin::pin;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// How long the last bytes of an end that has closed may take to pass.
+const LAST_BYTES_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a tunnel ended early.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TunnelError {
-    /// The application's connection failed.
+    /// Reading from the application failed.
     #[error("the application's connection failed: {0}")]
-    Application(#[from] io::Error),
+    ApplicationRead(io::Error),
+    /// Writing to it failed.
+    #[error("the application's connection failed: {0}")]
+    ApplicationWrite(io::Error),
     /// Receiving from the peer failed.
     #[error(transparent)]
     Receive(#[from] MessageReadError),
@@ -29,7 +38,7 @@ impl TunnelError {
     /// The stable reason for logs and metrics.
     pub(crate) fn reason(&self) -> ReasonCode {
         match self {
-            Self::Application(_) => ReasonCode::TcpReset,
+            Self::ApplicationRead(_) | Self::ApplicationWrite(_) => ReasonCode::TcpReset,
             Self::Receive(error) => error.reason(),
             Self::Send(error) => error.reason(),
         }
@@ -45,8 +54,27 @@ pub(crate) async fn relay_tunnel(
     peer: &StreamPeer,
 ) -> Result<(), TunnelError> {
     let (read, write) = tunnel.split();
-    tokio::try_join!(copy_to_peer(read, writer, meter), copy_from_peer(body, write, meter, peer))
-        .map(|_| ())
+    let mut sending = pin!(copy_to_peer(read, writer, meter));
+    let mut receiving = pin!(copy_from_peer(body, write, meter, peer));
+    tokio::select! {
+        sent = &mut sending => finish_other_direction(sent, receiving).await,
+        received = &mut receiving => finish_other_direction(received, sending).await,
+    }
+}
+
+/// A write can fail before the last bytes of the end that has closed are read, such as the close
+/// frame of a WebSocket.
+async fn finish_other_direction(
+    first: Result<(), TunnelError>,
+    other: impl Future<Output = Result<(), TunnelError>>,
+) -> Result<(), TunnelError> {
+    match first {
+        Ok(()) => other.await,
+        Err(TunnelError::Send(_) | TunnelError::ApplicationWrite(_)) => {
+            Box::pin(timeout(LAST_BYTES_TIMEOUT, other)).await.unwrap_or(Ok(())).and(first)
+        }
+        Err(_) => first,
+    }
 }
 
 async fn copy_to_peer(
@@ -55,7 +83,13 @@ async fn copy_to_peer(
     meter: &ByteMeter,
 ) -> Result<(), TunnelError> {
     loop {
-        let bytes = from.read().await?;
+        let bytes = match from.read().await {
+            Ok(bytes) => bytes,
+            Err(error) => {
+                writer.break_off().await;
+                return Err(TunnelError::ApplicationRead(error));
+            }
+        };
         if bytes.is_empty() {
             writer.finish();
             return Ok(());
@@ -77,7 +111,7 @@ async fn copy_from_peer(
         let count = bytes.len();
         tokio::select! {
             biased;
-            written = to.write(bytes) => written?,
+            written = to.write(bytes) => written.map_err(TunnelError::ApplicationWrite)?,
             never = peer.track_stall() => match never {},
         }
         meter.add_from_mesh(count);

@@ -25,9 +25,8 @@ use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until, timeout};
 
-/// How long an application gets to read the response to an invalid request and close the
-/// connection.
-const REFUSAL_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long an application gets to read the last response of a connection that has failed.
+const LAST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The handler's link to the application that made a request.
 #[derive(Debug)]
@@ -266,18 +265,18 @@ where
         sent = sending.finish() => sent,
         _ = socket.tcp.ready(Interest::ERROR) => return None,
     };
-    if let Err(error) = &sent {
-        // a body that fails is recorded with its request
-        if let writer::Http1WriteError::Connection(kind) = error {
-            tracing::debug!(error = %kind, "cannot send a response");
-        }
-        // Reset the connection so that a close-delimited response does not look complete. With
-        // other framings the application gets the partial body.
-        if framing == BodyFraming::UntilClose
-            && !matches!(sent, Err(Http1WriteError::Connection(_)))
-        {
+    if let Err(Http1WriteError::Connection(kind)) = sent {
+        tracing::debug!(error = %kind, "cannot send a response");
+        return None;
+    }
+    // a body that fails is recorded with its request
+    if sent.is_err() {
+        // Reset the connection so that a close-delimited response does not look complete.
+        if framing == BodyFraming::UntilClose {
             let _ = socket.tcp.set_zero_linger();
         }
+        // The head is still queued if the body failed at once.
+        let _ = Box::pin(timeout(LAST_RESPONSE_TIMEOUT, sending.write())).await;
         return None;
     }
     drop(sending);
@@ -361,7 +360,7 @@ async fn refuse(socket: &Http1Socket, invalid: Http1ParseError) -> HttpRefusal {
         returned_reader,
         tunnel: None,
     };
-    let _ = timeout(REFUSAL_TIMEOUT, respond(socket, response, exchange)).await;
+    let _ = timeout(LAST_RESPONSE_TIMEOUT, respond(socket, response, exchange)).await;
     refusal
 }
 

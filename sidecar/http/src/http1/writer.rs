@@ -114,7 +114,8 @@ impl<B: Body<Data = Bytes> + Unpin> Http1Writer<B> {
         self.write().await
     }
 
-    async fn write(&mut self) -> Result<(), Http1WriteError<B::Error>> {
+    /// Writes what has been queued.
+    pub(super) async fn write(&mut self) -> Result<(), Http1WriteError<B::Error>> {
         write_counted(&self.socket, &mut self.parts, &mut self.written)
             .await
             .map_err(|error| Http1WriteError::Connection(error.kind()))

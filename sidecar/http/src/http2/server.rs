@@ -205,7 +205,7 @@ async fn respond<B>(
         let mut sending = Http2Writer::new(body, sending);
         sending.timeout = send_timeout;
         if let Err(Http2WriteError::Body(error)) = sending.finish().await {
-            sending.stream.send_reset(error.reset_code().into());
+            Box::pin(sending.reset(error.reset_code().into())).await;
         }
     }
     if may_be_uploading {

@@ -5,8 +5,11 @@ use h2::SendStream;
 use http_body_util::BodyExt;
 use hyper::body::Body;
 use std::future::poll_fn;
-use std::task::{Poll, ready};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
+
+/// How long a reset waits for a slow reader of the data before it.
+const RESET_DELAY_LIMIT: Duration = Duration::from_secs(1);
 
 /// Why a body was not fully sent.
 #[derive(Debug)]
@@ -72,6 +75,33 @@ impl<B: Body<Data = Bytes> + Unpin> Http2Writer<B> {
         }
     }
 
+    /// Resets the stream after what has been sent. `h2` alone would discard the frames that are
+    /// still queued, including the head.
+    pub(super) async fn reset(&mut self, reason: h2::Reason) {
+        self.stream.reserve_capacity(1);
+        // There is capacity only once all queued data has a share of the peer's window.
+        let has_window = poll_fn(|cx| self.poll_capacity(cx));
+        let _ = tokio::time::timeout(RESET_DELAY_LIMIT, has_window).await;
+        // The connection's task writes the frames.
+        tokio::task::yield_now().await;
+        self.stream.send_reset(reason);
+    }
+
+    fn poll_capacity(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<(), Http2WriteError<B::Error>>> {
+        if self.stream.poll_reset(cx).is_ready() {
+            return Poll::Ready(Err(Http2WriteError::Stream));
+        }
+        while self.stream.capacity() == 0 {
+            if !matches!(ready!(self.stream.poll_capacity(cx)), Some(Ok(_))) {
+                return Poll::Ready(Err(Http2WriteError::Stream));
+            }
+        }
+        Poll::Ready(Ok(()))
+    }
+
     /// Waits until the stream has some capacity. The whole chunk is then passed to `h2`, which
     /// buffers the rest.
     async fn wait_for_capacity(&mut self) -> Result<(), Http2WriteError<B::Error>> {
@@ -83,17 +113,7 @@ impl<B: Body<Data = Bytes> + Unpin> Http2Writer<B> {
             Some(timeout) if self.stream.capacity() == 0 => Some(timeout),
             _ => None,
         };
-        let capacity = poll_fn(|cx| {
-            if self.stream.poll_reset(cx).is_ready() {
-                return Poll::Ready(Err(Http2WriteError::Stream));
-            }
-            while self.stream.capacity() == 0 {
-                if !matches!(ready!(self.stream.poll_capacity(cx)), Some(Ok(_))) {
-                    return Poll::Ready(Err(Http2WriteError::Stream));
-                }
-            }
-            Poll::Ready(Ok(()))
-        });
+        let capacity = poll_fn(|cx| self.poll_capacity(cx));
         let Some(limit) = limit else { return capacity.await };
         let waited = Box::pin(tokio::time::timeout(limit, capacity)).await;
         waited.unwrap_or_else(|_| {

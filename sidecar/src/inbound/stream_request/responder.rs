@@ -130,7 +130,9 @@ impl Responder for StreamResponder<'_> {
             Ok(()) => access.set_reason(ReasonCode::Done),
             Err(error) => {
                 access.record_failure(error.reason(), &error);
-                self.abort(CloseCode::TcpReset);
+                if !self.writer.has_ended() {
+                    self.abort(CloseCode::TcpReset);
+                }
             }
         }
     }
@@ -227,6 +229,11 @@ impl<'a> StreamResponder<'a> {
         self.writer.abort(code);
     }
 
+    async fn break_off(&mut self) {
+        self.progress = Progress::Aborted;
+        self.writer.break_off().await;
+    }
+
     async fn finish_with(&mut self, frames: Vec<Bytes>) {
         // fails only if the peer stopped reading
         let _ = self.writer.write_all(frames).await;
@@ -274,6 +281,7 @@ impl<'a> StreamResponder<'a> {
         access.record_failure(error.reason(), &error);
         match error {
             MessageWriteError::Stopped(_) => self.abort(CloseCode::Done),
+            MessageWriteError::Body(_) => self.break_off().await,
             _ => self.abort(CloseCode::TcpReset),
         }
     }
@@ -289,7 +297,7 @@ impl<'a> StreamResponder<'a> {
             frames.extend(encode_reset(code));
             self.finish_with(frames).await;
         } else if self.progress == Progress::Responded {
-            self.abort(CloseCode::TcpReset);
+            self.break_off().await;
         } else {
             self.respond(LocalResponse::new(reason, &text), &detail, access).await;
         }

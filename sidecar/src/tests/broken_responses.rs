@@ -1,0 +1,131 @@
+//! A client gets all that an application has sent before its response broke off, and then an error.
+
+use super::mesh::{SOON, application};
+use super::requests::{get, http_pair, one, two};
+use bytes::Bytes;
+use futures_util::FutureExt;
+use http::{Response, StatusCode};
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use std::net::SocketAddr;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+/// Whether data is lost depends on how the sidecars' reads fall.
+const ROUNDS: usize = 20;
+const UPGRADED: &str =
+    "HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: x\r\n\r\n";
+
+async fn read_head(tcp: &mut TcpStream) -> String {
+    let (mut reader, mut head) = (BufReader::with_capacity(1, tcp), String::new());
+    while !head.ends_with("\r\n\r\n") {
+        assert_ne!(reader.read_line(&mut head).await.unwrap(), 0, "{head}");
+    }
+    head
+}
+
+/// Starts an application that answers each request with `response`, and then closes.
+async fn closing_after(response: &'static str) -> SocketAddr {
+    let (listener, addr) = application().await;
+    tokio::spawn(async move {
+        while let Ok((mut tcp, _)) = listener.accept().await {
+            read_head(&mut tcp).await;
+            tcp.write_all(response.as_bytes()).await.unwrap();
+        }
+    });
+    addr
+}
+
+/// The status, and the body up to its error.
+async fn until_error(response: Response<Incoming>) -> (StatusCode, Vec<u8>) {
+    let (status, mut body, mut read) = (response.status(), response.into_body(), Vec::new());
+    while let Ok(frame) = timeout(SOON, body.frame()).await.unwrap().expect("it looks complete") {
+        read.extend(frame.into_data().unwrap());
+    }
+    (status, read)
+}
+
+#[tokio::test]
+async fn an_http1_response_keeps_its_status_and_data() {
+    for (response, sent) in [
+        ("HTTP/1.1 201 Created\r\ncontent-length: 9\r\n\r\n", ""),
+        ("HTTP/1.1 201 Created\r\ncontent-length: 9\r\n\r\npart", "part"),
+        ("HTTP/1.1 201 Created\r\ntransfer-encoding: chunked\r\n\r\n", ""),
+        ("HTTP/1.1 201 Created\r\ntransfer-encoding: chunked\r\n\r\n4\r\npart\r\n", "part"),
+    ] {
+        let pair = http_pair(closing_after(response).await).await;
+        for _ in 0..ROUNDS {
+            let answer = one(pair.listen).await.send_request(get("/")).await.expect(response);
+            assert_eq!(until_error(answer).await, (StatusCode::CREATED, sent.into()), "{response}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_http2_response_keeps_its_status_and_data() {
+    for (sent, is_reset) in [("", true), ("part", true), ("", false), ("part", false)] {
+        let (listener, addr) = application().await;
+        tokio::spawn(async move {
+            while let Ok((tcp, _)) = listener.accept().await {
+                tokio::spawn(break_http2_responses(tcp, sent, is_reset));
+            }
+        });
+        let pair = http_pair(addr).await;
+        for _ in 0..ROUNDS {
+            let (mut request, mut sender) = (get("/"), two(pair.listen).await);
+            *request.uri_mut() = "http://pay.shop.mesh/".parse().unwrap();
+            let answer = sender.send_request(request).await.expect(sent);
+            let expected = (StatusCode::CREATED, sent.into());
+            assert_eq!(until_error(answer).await, expected, "reset: {is_reset}");
+        }
+    }
+}
+
+/// Answers with `sent`, and then resets the stream or closes the connection.
+async fn break_http2_responses(tcp: TcpStream, sent: &'static str, is_reset: bool) {
+    tcp.set_nodelay(true).unwrap();
+    let mut connection = h2::server::handshake(tcp).await.unwrap();
+    while let Some(Ok((_, mut responder))) = connection.accept().await {
+        let head = Response::builder().status(StatusCode::CREATED).body(()).unwrap();
+        let mut stream = responder.send_response(head, false).unwrap();
+        stream.send_data(Bytes::from(sent), false).unwrap();
+        // This poll writes the queued frames.
+        assert!(connection.accept().now_or_never().is_none());
+        if !is_reset {
+            return;
+        }
+        stream.send_reset(h2::Reason::CANCEL);
+    }
+}
+
+#[tokio::test]
+async fn the_last_bytes_of_a_tunnel_arrive_before_its_reset() {
+    let (listener, addr) = application().await;
+    tokio::spawn(async move {
+        while let Ok((mut tcp, _)) = listener.accept().await {
+            read_head(&mut tcp).await;
+            tcp.set_nodelay(true).unwrap();
+            tcp.write_all(UPGRADED.as_bytes()).await.unwrap();
+            tcp.read_u8().await.unwrap();
+            tcp.write_all(b"goodbye").await.unwrap();
+            tcp.set_zero_linger().unwrap();
+        }
+    });
+    let pair = http_pair(addr).await;
+    for round in 0..ROUNDS {
+        let mut tcp = TcpStream::connect(pair.listen).await.unwrap();
+        let request = "GET / HTTP/1.1\r\nhost: pay\r\nconnection: upgrade\r\nupgrade: x\r\n\r\n";
+        tcp.write_all(request.as_bytes()).await.unwrap();
+        assert!(read_head(&mut tcp).await.starts_with("HTTP/1.1 101"));
+        let (mut read, mut write) = tcp.into_split();
+        // In every second round, the client is still sending.
+        let sent = vec![0; if round % 2 == 0 { 1 } else { 4 << 20 }];
+        let sending = tokio::spawn(async move { (write.write_all(&sent).await, write) });
+        let mut last = [0; 7];
+        timeout(SOON, read.read_exact(&mut last)).await.unwrap().unwrap();
+        assert_eq!(&last, b"goodbye");
+        assert_eq!(timeout(SOON, read.read(&mut last)).await.unwrap().unwrap_or(0), 0);
+        drop(timeout(SOON, sending).await.unwrap());
+    }
+}
