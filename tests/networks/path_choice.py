@@ -80,6 +80,7 @@ def stable(queue_ms: int, loss: str) -> None:
         line.configure(queue=MBIT * 125 * queue_ms, loss=loss)
     rate, moves = download.stream.observe(600), download.moves()
     print(f"{moves:.0f} moves in ten minutes at {rate:.1f} Mbit/s")
+    expect(rate > 0.7 * MBIT, "the line is not saturated, so another path may be faster")
     expect(moves <= 1, "that is too often")
 
 
@@ -134,7 +135,7 @@ def zones() -> None:
 
 SCENARIOS: dict[str, Callable[[], None]] = {
     "stable-long-queue": partial(stable, 400, "0%"),
-    "stable-lossy": partial(stable, 10, "4%"),
+    "stable-lossy": partial(stable, 10, "2%"),
     **{f"{fault}-tcp": partial(degraded, fault, "tcp") for fault in ("loss", "policer")},
     **{
         f"{fault}-transit": partial(degraded, fault, "transit")
