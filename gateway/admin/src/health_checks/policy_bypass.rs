@@ -29,11 +29,12 @@ pub(super) fn check(
     let cause = "the application listens on all addresses of its host, so anyone who reaches the \
         host or pod by IP address or host name can call it, unencrypted and regardless of the \
         policy; or another service without that policy has the same application port";
-    let fix = "bind the application to 127.0.0.1, or run `causeway sidecar init --capture redirect \
-        --inbound refuse --served-port PORT` on its host; for shared ports, set the sidecar's \
-        inbound.shared-ports to enforce; on Kubernetes, see who would be refused with `causeway \
-        policy report`, set the chart's profile=production and restart the pods, and close UDP \
-        ports with a NetworkPolicy; this check cannot detect firewalls";
+    let fix = "bind the application to 127.0.0.1, or restart its sidecar with --capture redirect \
+        and run `causeway sidecar init --capture redirect --inbound refuse --served-port PORT` on \
+        its host; for shared ports, set the sidecar's inbound.shared-ports to enforce; on \
+        Kubernetes, see who would be refused with `causeway policy report`, set the chart's \
+        profile=production and restart the pods, and close UDP ports with a NetworkPolicy; this \
+        check cannot detect firewalls";
     warning(NAME, seen, cause, fix)
 }
 

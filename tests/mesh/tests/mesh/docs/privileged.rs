@@ -72,7 +72,7 @@ fn install() {
     let Some(_hosts) = isolate("install", &programs) else { return };
     let Some(mut terminal) = Terminal::open("install") else { return };
     let _cluster = terminal.mesh.cluster("iad").start();
-    terminal.execute("causeway token create --context iad > web.token");
+    terminal.execute("causeway token create --account web --service payments.shop:80 > web.token");
     terminal
         .execute(&format!("mkdir -p target/dist && ln -s '{}' target/dist", binary().display()));
 
