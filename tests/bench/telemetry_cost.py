@@ -80,7 +80,9 @@ class SecondSetup(WebOnly):
     web, iperf = ("127.0.0.1", 18081), ("127.0.0.1", 15281)
 
 
-def compare_requests(setups: tuple[TelemetrySetup, TelemetrySetup], log: str, runs: int, seconds: int) -> None:
+def compare_requests(
+    setups: tuple[TelemetrySetup, TelemetrySetup], log: str, runs: int, seconds: int
+) -> None:
     """Prints the CPU time of all processes per HTTP request, and the sidecars' memory."""
     samples: tuple[list[dict[str, float]], ...] = ([], [])
     for run in range(runs):
