@@ -152,9 +152,8 @@ async fn a_slow_watcher_has_a_bounded_backlog_without_duplicates() {
     watcher.collect_changes();
     assert!(watcher.dirty.is_empty(), "{}", watcher.dirty.len());
     assert_eq!(burst(&mut watcher).await.0, ["snapshot", "+a.shop", "synced"]);
-    for _ in 0..4 {
-        gateway.state.changes.notify_services((0..10_000).map(|_| name("a.shop")));
-    }
+    let more_than_the_log_keeps = (0..40_000).map(|index| name(&format!("s{index}.shop")));
+    gateway.state.changes.notify_services(more_than_the_log_keeps);
     assert_eq!(
         burst(&mut watcher).await.0,
         ["snapshot", "+a.shop", "synced"],
