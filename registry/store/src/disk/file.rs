@@ -16,8 +16,8 @@ use std::path::{Path, PathBuf};
 
 /// Owner-only, because the file contains connection ID and probe keys.
 const MODE: u32 = 0o600;
-/// redb's cache size: enough for the end of the log. The catalog is in memory anyway, and the kernel
-/// caches older entries. redb keeps every written page until its cache is full.
+/// redb's cache size: enough for the end of the log. The catalog is in memory anyway, and the
+/// kernel caches older entries. redb keeps every written page until its cache is full.
 const CACHE_BYTES: usize = 256 << 10;
 
 pub(crate) fn path_in(dir: &Path) -> PathBuf {
