@@ -21,10 +21,10 @@ const LAST_BYTES_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TunnelError {
     /// Reading from the application failed.
-    #[error("the application's connection failed: {0}")]
+    #[error("cannot read from the local application: {0}")]
     ApplicationRead(io::Error),
     /// Writing to it failed.
-    #[error("the application's connection failed: {0}")]
+    #[error("cannot write to the local application: {0}")]
     ApplicationWrite(io::Error),
     /// Receiving from the peer failed.
     #[error(transparent)]

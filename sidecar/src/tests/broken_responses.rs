@@ -18,7 +18,8 @@ const UPGRADED: &str =
     "HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: x\r\n\r\n";
 
 async fn read_head(tcp: &mut TcpStream) -> String {
-    let (mut reader, mut head) = (BufReader::with_capacity(1, tcp), String::new());
+    let mut reader = BufReader::with_capacity(1, tcp);
+    let mut head = String::new();
     while !head.ends_with("\r\n\r\n") {
         assert_ne!(reader.read_line(&mut head).await.unwrap(), 0, "{head}");
     }
@@ -39,7 +40,9 @@ async fn closing_after(response: &'static str) -> SocketAddr {
 
 /// The status, and the body up to its error.
 async fn until_error(response: Response<Incoming>) -> (StatusCode, Vec<u8>) {
-    let (status, mut body, mut read) = (response.status(), response.into_body(), Vec::new());
+    let status = response.status();
+    let mut body = response.into_body();
+    let mut read = Vec::new();
     while let Ok(frame) = timeout(SOON, body.frame()).await.unwrap().expect("it looks complete") {
         read.extend(frame.into_data().unwrap());
     }
@@ -73,7 +76,8 @@ async fn an_http2_response_keeps_its_status_and_data() {
         });
         let pair = http_pair(addr).await;
         for _ in 0..ROUNDS {
-            let (mut request, mut sender) = (get("/"), two(pair.listen).await);
+            let mut sender = two(pair.listen).await;
+            let mut request = get("/");
             *request.uri_mut() = "http://pay.shop.mesh/".parse().unwrap();
             let answer = sender.send_request(request).await.expect(sent);
             let expected = (StatusCode::CREATED, sent.into());

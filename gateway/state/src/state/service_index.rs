@@ -149,7 +149,8 @@ impl ServiceIndex {
     /// Logs that the offers or endpoints of `names` changed, for watches of the admin API.
     pub(super) fn record(&self, names: &[ServiceName]) {
         let now = Instant::now();
-        let (mut log, mut recent) = (self.log.lock(), self.recent.lock());
+        let mut log = self.log.lock();
+        let mut recent = self.recent.lock();
         for name in names {
             log.record(name);
             recent.record(now, name);
