@@ -1,6 +1,7 @@
 //! Tunnels after a protocol upgrade. The bytes travel as the request and response bodies.
 
-use crate::access_log::ByteMeter;
+use super::reset::DELIVERY_TIMEOUT;
+use crate::access_log::{ByteMeter, wait_unchanged};
 use crate::peer::StreamPeer;
 use causeway_http::{
     Http1Tunnel, MessageReadError, MessageWriteError, MessageWriter, PeerBody, StallTracker,
@@ -11,11 +12,6 @@ use causeway_transport::DataRecvStream;
 use http_body_util::BodyExt;
 use std::io;
 use std::pin::pin;
-use std::time::Duration;
-use tokio::time::timeout;
-
-/// How long the last bytes of an end that has closed may take to pass.
-const LAST_BYTES_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a tunnel ended early.
 #[derive(Debug, thiserror::Error)]
@@ -56,22 +52,28 @@ pub(crate) async fn relay_tunnel(
     let (read, write) = tunnel.split();
     let mut sending = pin!(copy_to_peer(read, writer, meter));
     let mut receiving = pin!(copy_from_peer(body, write, meter, peer));
+    let progress = || meter.bytes();
     tokio::select! {
-        sent = &mut sending => finish_other_direction(sent, receiving).await,
-        received = &mut receiving => finish_other_direction(received, sending).await,
+        sent = &mut sending => finish_other_direction(sent, receiving, progress).await,
+        received = &mut receiving => finish_other_direction(received, sending, progress).await,
     }
 }
 
 /// A write can fail before the last bytes of the end that has closed are read, such as the close
-/// frame of a WebSocket.
+/// frame of a WebSocket. They pass for as long as `progress` changes.
 async fn finish_other_direction(
     first: Result<(), TunnelError>,
     other: impl Future<Output = Result<(), TunnelError>>,
+    progress: impl Fn() -> (u64, u64),
 ) -> Result<(), TunnelError> {
     match first {
         Ok(()) => other.await,
         Err(TunnelError::Send(_) | TunnelError::ApplicationWrite(_)) => {
-            Box::pin(timeout(LAST_BYTES_TIMEOUT, other)).await.unwrap_or(Ok(())).and(first)
+            tokio::select! {
+                ended = other => ended.and(first),
+                // an end that is not reading must still see the close eventually
+                () = Box::pin(wait_unchanged(DELIVERY_TIMEOUT, progress)) => first,
+            }
         }
         Err(_) => first,
     }
@@ -118,4 +120,28 @@ async fn copy_from_peer(
     }
     to.finish();
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::cell::Cell;
+    use tokio::time::{Instant, sleep};
+
+    #[tokio::test(start_paused = true)]
+    async fn the_last_bytes_pass_until_their_reader_stalls() {
+        let read = Cell::new(0);
+        let slow_reader = async {
+            for _ in 0..100 {
+                sleep(DELIVERY_TIMEOUT / 2).await;
+                read.set(read.get() + 1);
+            }
+            std::future::pending().await
+        };
+        let began = Instant::now();
+        let failed = Err(TunnelError::ApplicationWrite(io::ErrorKind::BrokenPipe.into()));
+        finish_other_direction(failed, slow_reader, || (read.get(), 0)).await.unwrap_err();
+        assert_eq!(read.get(), 100);
+        assert!(began.elapsed() < DELIVERY_TIMEOUT * 52);
+    }
 }

@@ -8,9 +8,6 @@ use std::future::poll_fn;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-/// How long a reset waits for a slow reader of the data before it.
-const RESET_DELAY_LIMIT: Duration = Duration::from_secs(1);
-
 /// Why a body was not fully sent.
 #[derive(Debug)]
 pub(super) enum Http2WriteError<E> {
@@ -46,7 +43,7 @@ impl<B: Body<Data = Bytes> + Unpin> Http2Writer<B> {
     /// Sends the rest. Cancel safe.
     pub(super) async fn finish(&mut self) -> Result<(), Http2WriteError<B::Error>> {
         loop {
-            if self.next.is_some() {
+            if self.next.as_ref().is_some_and(|(data, _)| !data.is_empty()) {
                 self.wait_for_capacity().await?;
             }
             if let Some((data, last)) = self.next.take() {
@@ -78,10 +75,10 @@ impl<B: Body<Data = Bytes> + Unpin> Http2Writer<B> {
     /// Resets the stream after what has been sent. `h2` alone would discard the frames that are
     /// still queued, including the head.
     pub(super) async fn reset(&mut self, reason: h2::Reason) {
-        self.stream.reserve_capacity(1);
         // There is capacity only once all queued data has a share of the peer's window.
-        let has_window = poll_fn(|cx| self.poll_capacity(cx));
-        let _ = tokio::time::timeout(RESET_DELAY_LIMIT, has_window).await;
+        if self.wait_for_capacity().await.is_err() {
+            return;
+        }
         // The connection's task writes the frames.
         tokio::task::yield_now().await;
         self.stream.send_reset(reason);
@@ -105,9 +102,6 @@ impl<B: Body<Data = Bytes> + Unpin> Http2Writer<B> {
     /// Waits until the stream has some capacity. The whole chunk is then passed to `h2`, which
     /// buffers the rest.
     async fn wait_for_capacity(&mut self) -> Result<(), Http2WriteError<B::Error>> {
-        if self.next.as_ref().is_none_or(|(data, _)| data.is_empty()) {
-            return Ok(());
-        }
         self.stream.reserve_capacity(1);
         let limit = match self.timeout {
             Some(timeout) if self.stream.capacity() == 0 => Some(timeout),
@@ -120,5 +114,40 @@ impl<B: Body<Data = Bytes> + Unpin> Http2Writer<B> {
             self.stream.send_reset(h2::Reason::CANCEL);
             Err(Http2WriteError::Stream)
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use http::{Request, Response};
+    use http_body_util::Empty;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_reset_follows_the_data_however_late_the_client_reads() {
+        const BEYOND_THE_WINDOW: usize = 100_000;
+        let (client, server) = tokio::io::duplex(1 << 20);
+        tokio::spawn(async move {
+            let mut connection = h2::server::handshake(server).await.unwrap();
+            let (_, mut responder) = connection.accept().await.unwrap().unwrap();
+            let mut stream = responder.send_response(Response::new(()), false).unwrap();
+            stream.send_data(vec![0; BEYOND_THE_WINDOW].into(), false).unwrap();
+            let mut writer = Http2Writer::new(Empty::new(), stream);
+            tokio::spawn(async move { writer.reset(h2::Reason::INTERNAL_ERROR).await });
+            connection.accept().await;
+        });
+        let (mut sender, connection) = h2::client::handshake(client).await.unwrap();
+        tokio::spawn(connection);
+        let request = Request::get("http://pay/").body(()).unwrap();
+        let (response, _) = sender.send_request(request, true).unwrap();
+        let mut body = response.await.unwrap().into_body();
+
+        tokio::time::sleep(Duration::from_secs(3600)).await;
+        let mut read = 0;
+        while let Ok(data) = body.data().await.expect("it looks complete") {
+            read += data.len();
+            body.flow_control().release_capacity(data.len()).unwrap();
+        }
+        assert_eq!(read, BEYOND_THE_WINDOW);
     }
 }
