@@ -1,7 +1,7 @@
 //! Random faults under load. The test is slow and runs only with `CAUSEWAY_SLOW=1`.
 //! `CAUSEWAY_FAULT_SECONDS` sets the duration (default 1800), and `CAUSEWAY_FAULT_SEED` the seed
 //! (default random, and printed). `CAUSEWAY_FAULT_KINDS` selects kinds of faults, such as
-//! `kill-leader,full-disk`.
+//! `kill-leader,full-disk`. The mesh tests in `clock_jumps.rs` cover steps of the clock.
 
 use causeway_test_chaos::{Injector, Kind, Plan};
 use causeway_test_mesh::{Mesh, is_measured, skip};
@@ -22,10 +22,6 @@ fn random_faults_under_load_lose_nothing() {
     let limit = Duration::from_secs(number("CAUSEWAY_FAULT_SECONDS").unwrap_or(1_800));
     let seed = number("CAUSEWAY_FAULT_SEED").unwrap_or_else(rand::random);
     println!("CAUSEWAY_FAULT_SEED={seed}");
-    skip(
-        &format!("{NAME} (steps of the clock)"),
-        "the clock of one process cannot be set without a library for it",
-    );
 
     let mesh = Mesh::new("faults");
     let mut injector = Injector::start(&mesh, seed);
