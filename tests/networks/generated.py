@@ -74,7 +74,7 @@ def expect_no_link(a: Cluster, b: Cluster) -> None:
         a.accept(b)
     except Failure as error:
         print("no connection is possible")
-        return expect("no response" in str(error), str(error))
+        return expect("reason: link-unreachable" in str(error), str(error))
     raise Failure("the clusters were linked without a connection")
 
 
