@@ -26,6 +26,8 @@ http {{
     access_log off;
     keepalive_requests 1000000000;
     keepalive_timeout 600s;
+    # After a longer pause, nginx resets a connection whose last body it had not yet discarded.
+    lingering_timeout 30s;
     client_body_temp_path {dir}/body;
     proxy_temp_path {dir}/proxy;
     fastcgi_temp_path {dir}/fastcgi;
