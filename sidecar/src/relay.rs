@@ -8,6 +8,7 @@
 mod abandoned;
 mod capsules;
 mod first_bytes;
+mod flush;
 mod idle;
 mod plain;
 mod quick_ack;
@@ -17,10 +18,12 @@ mod tunnel;
 
 pub(crate) use capsules::{CapsuleWriter, FlowContext, FlowEnd, record_flow_end, relay_capsules};
 pub(crate) use first_bytes::{FirstSender, wait_first_sender};
+#[cfg(test)]
+pub(crate) use flush::flush_tcp;
 pub(crate) use idle::wait_plain_idle;
 pub(crate) use plain::{RelaySide, relay_plain};
 pub(crate) use reset::reset_tcp;
-pub(crate) use tunnel::relay_tunnel;
+pub(crate) use tunnel::{relay_plain_tunnel, relay_tunnel};
 
 use crate::access_log::ByteMeter;
 use crate::peer::StalledReaders;

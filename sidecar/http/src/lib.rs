@@ -18,9 +18,9 @@ mod pool;
 mod refusal;
 mod replay;
 mod request_target;
+mod send_queue;
 mod stream;
 mod stream_error;
-mod unacknowledged;
 
 /// Timeout for a request head, from its first byte.
 pub const HEADER_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
@@ -49,6 +49,7 @@ pub use refusal::{
 };
 pub use replay::ReplayBody;
 pub use request_target::encode_fragment;
+pub use send_queue::unsent_bytes;
 pub use stream::{
     ChunkSource, MeshBody, MessageReader, MessageWriter, PeerBody, StallTracker, TunnelSource,
 };

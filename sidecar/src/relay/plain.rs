@@ -1,13 +1,14 @@
 //! Relays between two TCP connections. Data sent before a reset is delivered before the reset.
 
+use super::flush::deliver_last_bytes;
 use super::quick_ack::acknowledge;
-use super::reset::{DELIVERY_TIMEOUT, reset_tcp, wait_flushed};
+use super::reset::reset_tcp;
 use super::{WriteHint, finish_tcp, maybe_yield, read_tcp, write_tcp};
 use bytes::Bytes;
 use std::slice::from_mut;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
-use tokio::time::timeout;
 
 /// One side of the relay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,17 +105,20 @@ pub(crate) async fn relay_plain(
             return Ok(());
         }
     };
-    let flush = async {
-        let (to, result) = match reset {
-            RelaySide::One => (other, up.copy(one, other, from_one).await),
-            RelaySide::Other => (one, down.copy(other, one, from_other).await),
-        };
-        if !matches!(result, Err(CopyError::Write)) {
-            wait_flushed(to).await;
-        }
+    let (copier, from, to) = match reset {
+        RelaySide::One => (&mut up, one, other),
+        RelaySide::Other => (&mut down, other, one),
     };
-    // a side that is not reading must still get the reset eventually
-    let _ = timeout(DELIVERY_TIMEOUT, flush).await;
+    let copied = AtomicUsize::new(0);
+    let on_copied = |bytes| {
+        copied.fetch_add(bytes, Relaxed);
+        count(reset, bytes);
+    };
+    // the outcome is already known
+    let copy = async {
+        let _ = copier.copy(from, to, on_copied).await;
+    };
+    Box::pin(deliver_last_bytes(to, copy, || copied.load(Relaxed))).await;
     reset_tcp(one);
     reset_tcp(other);
     Err(reset)

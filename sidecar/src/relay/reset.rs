@@ -1,23 +1,17 @@
 //! Reset propagation. Data sent before a reset is delivered first.
 
+use super::flush::deliver_last_bytes;
 use super::{FromPeerCopier, RelayContext, ToPeerCopier, WriteHint};
 use crate::access_log::wait_unchanged;
 use crate::quic_stream::{ChunkReader, RelayEnd, RelayStream, check_writable};
-use causeway_model::Backoff;
 use causeway_transport::{DataSendStream, VarInt};
 use causeway_wire::CloseCode;
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use socket2::SockRef;
 use std::time::Duration;
 use tokio::net::TcpStream;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 /// How long the peer may stall while data from before a reset is flushed.
 const PEER_FLUSH_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 2 } else { 5 });
-/// How long the application may stall while data from before a reset is flushed.
-pub(super) const DELIVERY_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 2 } else { 10 });
-/// Maximum interval between checks for an empty send queue.
-const MAX_FLUSH_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Time beyond one round trip for the last bytes to arrive before a stream reset, which discards
 /// unread data.
 const ARRIVAL_DELAY: Duration = Duration::from_millis(250);
@@ -82,40 +76,14 @@ pub(super) async fn flush_and_reset_tcp(
     let (send, recv) = stream.halves();
     // the peer no longer reads; this fails only if the stream is already closed
     let _ = send.reset(VarInt::from_u32(CloseCode::TcpReset.code()));
-    let delivered = async {
+    let copy = async {
         // the outcome is already known
         let _ = from_peer.copy(&mut ChunkReader::new(recv), tcp, context).await;
-        if from_peer.write(tcp, WriteHint::SendNow, context).await.is_ok() {
-            wait_flushed(tcp).await;
-        }
+        let _ = from_peer.write(tcp, WriteHint::SendNow, context).await;
     };
-    tokio::select! {
-        () = delivered => {}
-        // an application that is not reading must still get the reset eventually
-        () = wait_unchanged(DELIVERY_TIMEOUT, || context.meter.bytes()) => {}
-    }
+    deliver_last_bytes(tcp, copy, || context.meter.bytes()).await;
     stream.abort(CloseCode::TcpReset);
     reset_tcp(tcp);
-}
-
-/// Resolves when the kernel has sent all written data, or the connection is gone.
-pub(super) async fn wait_flushed(tcp: &TcpStream) {
-    // with this setting the socket is writable only when nothing is unsent
-    if SockRef::from(tcp).set_tcp_notsent_lowat(1).is_err() {
-        return;
-    }
-    let mut backoff = Backoff::new(Duration::from_millis(1), MAX_FLUSH_POLL_INTERVAL);
-    while !is_writable(tcp) {
-        sleep(backoff.next_exact_delay()).await;
-    }
-}
-
-/// Polls directly whether `tcp` is writable or failed. The runtime refreshes readiness only after a
-/// write would block.
-fn is_writable(tcp: &TcpStream) -> bool {
-    let mut fds = [PollFd::new(tcp, PollFlags::OUT)];
-    // after an error there is nothing to wait for
-    poll(&mut fds, Some(&Timespec::default())).map_or(true, |ready| ready > 0)
 }
 
 /// Makes the connection send a reset when dropped.

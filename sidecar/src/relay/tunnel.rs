@@ -1,26 +1,27 @@
 //! Tunnels after a protocol upgrade. The bytes travel as the request and response bodies.
 
-use super::reset::DELIVERY_TIMEOUT;
+use super::flush::{DELIVERY_TIMEOUT, flush_tcp};
 use crate::access_log::{ByteMeter, wait_unchanged};
 use crate::peer::StreamPeer;
 use causeway_http::{
     Http1Tunnel, MessageReadError, MessageWriteError, MessageWriter, PeerBody, StallTracker,
-    TunnelReader, TunnelWriter, data,
+    TunnelReader, TunnelWriter, data, unsent_bytes,
 };
 use causeway_model::ReasonCode;
 use causeway_transport::DataRecvStream;
 use http_body_util::BodyExt;
 use std::io;
 use std::pin::pin;
+use tokio::net::TcpStream;
 
 /// Why a tunnel ended early.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TunnelError {
-    /// Reading from the application failed.
-    #[error("cannot read from the local application: {0}")]
+    /// Reading from an application, or from a caller without a sidecar, failed.
+    #[error("cannot read from the TCP connection: {0}")]
     ApplicationRead(io::Error),
     /// Writing to it failed.
-    #[error("cannot write to the local application: {0}")]
+    #[error("cannot write to the TCP connection: {0}")]
     ApplicationWrite(io::Error),
     /// Receiving from the peer failed.
     #[error(transparent)]
@@ -49,22 +50,49 @@ pub(crate) async fn relay_tunnel(
     meter: &ByteMeter,
     peer: &StreamPeer,
 ) -> Result<(), TunnelError> {
+    let tcp = tunnel.tcp();
     let (read, write) = tunnel.split();
     let mut sending = pin!(copy_to_peer(read, writer, meter));
-    let mut receiving = pin!(copy_from_peer(body, write, meter, peer));
-    let progress = || meter.bytes();
+    let mut receiving = pin!(async {
+        let received = copy_from_peer(body, write, meter, peer).await;
+        Box::pin(flush_tcp(&tcp)).await;
+        received
+    });
+    let progress = || (meter.bytes(), unsent_bytes(&tcp));
     tokio::select! {
         sent = &mut sending => finish_other_direction(sent, receiving, progress).await,
         received = &mut receiving => finish_other_direction(received, sending, progress).await,
     }
 }
 
+/// Like [`relay_tunnel`], for a `caller` without a sidecar.
+pub(crate) async fn relay_plain_tunnel(
+    caller: Http1Tunnel,
+    application: Http1Tunnel,
+    meter: &ByteMeter,
+) -> Result<(), TunnelError> {
+    let (caller_tcp, application_tcp) = (caller.tcp(), application.tcp());
+    let (from_caller, to_caller) = caller.split();
+    let (from_application, to_application) = application.split();
+    let mut up = pin!(copy_plain(from_caller, to_application, &application_tcp, |count| {
+        meter.add_from_mesh(count);
+    }));
+    let mut down = pin!(copy_plain(from_application, to_caller, &caller_tcp, |count| {
+        meter.add_to_mesh(count);
+    }));
+    let progress = || (meter.bytes(), unsent_bytes(&caller_tcp), unsent_bytes(&application_tcp));
+    tokio::select! {
+        ended = &mut up => finish_other_direction(ended, down, progress).await,
+        ended = &mut down => finish_other_direction(ended, up, progress).await,
+    }
+}
+
 /// A write can fail before the last bytes of the end that has closed are read, such as the close
 /// frame of a WebSocket. They pass for as long as `progress` changes.
-async fn finish_other_direction(
+async fn finish_other_direction<T: PartialEq>(
     first: Result<(), TunnelError>,
     other: impl Future<Output = Result<(), TunnelError>>,
-    progress: impl Fn() -> (u64, u64),
+    progress: impl Fn() -> T,
 ) -> Result<(), TunnelError> {
     match first {
         Ok(()) => other.await,
@@ -122,6 +150,31 @@ async fn copy_from_peer(
     Ok(())
 }
 
+/// Copies until `from` ends, and waits until `to_tcp` has sent it all.
+async fn copy_plain(
+    mut from: TunnelReader,
+    mut to: TunnelWriter,
+    to_tcp: &TcpStream,
+    count: impl Fn(usize),
+) -> Result<(), TunnelError> {
+    let ended = loop {
+        let bytes = match from.read().await {
+            Ok(bytes) if bytes.is_empty() => {
+                to.finish();
+                break Ok(());
+            }
+            Ok(bytes) => bytes,
+            Err(error) => break Err(TunnelError::ApplicationRead(error)),
+        };
+        count(bytes.len());
+        to.write(bytes).await.map_err(TunnelError::ApplicationWrite)?;
+        // a fast transfer must not starve other connections
+        tokio::task::consume_budget().await;
+    };
+    Box::pin(flush_tcp(to_tcp)).await;
+    ended
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -140,7 +193,7 @@ mod tests {
         };
         let began = Instant::now();
         let failed = Err(TunnelError::ApplicationWrite(io::ErrorKind::BrokenPipe.into()));
-        finish_other_direction(failed, slow_reader, || (read.get(), 0)).await.unwrap_err();
+        finish_other_direction(failed, slow_reader, || read.get()).await.unwrap_err();
         assert_eq!(read.get(), 100);
         assert!(began.elapsed() < DELIVERY_TIMEOUT * 52);
     }

@@ -1,7 +1,8 @@
 //! A client gets all that an application has sent before its response broke off, and then an error.
 
-use super::mesh::{SOON, application};
+use super::mesh::{SOON, application, pair};
 use super::requests::{get, http_pair, one, two};
+use crate::relay::flush_tcp;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use http::{Response, StatusCode};
@@ -9,11 +10,12 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use std::net::SocketAddr;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
 
 /// Whether data is lost depends on how the sidecars' reads fall.
 const ROUNDS: usize = 20;
+const UPGRADE: &str = "GET / HTTP/1.1\r\nhost: pay\r\nconnection: upgrade\r\nupgrade: x\r\n\r\n";
 const UPGRADED: &str =
     "HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: x\r\n\r\n";
 
@@ -119,8 +121,7 @@ async fn the_last_bytes_of_a_tunnel_arrive_before_its_reset() {
     let pair = http_pair(addr).await;
     for round in 0..ROUNDS {
         let mut tcp = TcpStream::connect(pair.listen).await.unwrap();
-        let request = "GET / HTTP/1.1\r\nhost: pay\r\nconnection: upgrade\r\nupgrade: x\r\n\r\n";
-        tcp.write_all(request.as_bytes()).await.unwrap();
+        tcp.write_all(UPGRADE.as_bytes()).await.unwrap();
         assert!(read_head(&mut tcp).await.starts_with("HTTP/1.1 101"));
         let (mut read, mut write) = tcp.into_split();
         // In every second round, the client is still sending.
@@ -131,5 +132,40 @@ async fn the_last_bytes_of_a_tunnel_arrive_before_its_reset() {
         assert_eq!(&last, b"goodbye");
         assert_eq!(timeout(SOON, read.read(&mut last)).await.unwrap().unwrap_or(0), 0);
         drop(timeout(SOON, sending).await.unwrap());
+    }
+}
+
+#[tokio::test]
+async fn a_slow_reader_that_still_sends_gets_all_that_was_sent() {
+    const SIZE: usize = 1 << 20;
+    for (is_tunnel, is_reset) in [(true, true), (true, false), (false, true), (false, false)] {
+        let (listener, addr) = application().await;
+        let pair = if is_tunnel { http_pair(addr).await } else { pair(addr).await };
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.set_recv_buffer_size(4096).unwrap();
+        let mut client = socket.connect(pair.listen).await.unwrap();
+        client.set_nodelay(true).unwrap();
+        let first = if is_tunnel { UPGRADE } else { "\0\r\n\r\n" };
+        client.write_all(first.as_bytes()).await.unwrap();
+
+        let (mut server, _) = listener.accept().await.unwrap();
+        read_head(&mut server).await;
+        server.write_all(UPGRADED.as_bytes()).await.unwrap();
+        read_head(&mut client).await;
+        server.write_all(&vec![0; SIZE]).await.unwrap();
+        flush_tcp(&server).await;
+        if is_reset {
+            server.set_zero_linger().unwrap();
+        }
+        drop(server);
+
+        let mut received = 0;
+        let mut buffer = [0; 1024];
+        while let Ok(count @ 1..) = timeout(SOON, client.read(&mut buffer)).await.unwrap() {
+            received += count;
+            // fails once the sidecar has closed
+            let _ = client.write_all(b"?").await;
+        }
+        assert_eq!(received, SIZE, "tunnel: {is_tunnel}, reset: {is_reset}");
     }
 }

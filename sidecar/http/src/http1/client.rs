@@ -10,7 +10,7 @@ use crate::head::is_tunnel;
 use crate::headers::content_length;
 use crate::interim::InterimResponses;
 use crate::request_target::RawTarget;
-use crate::unacknowledged;
+use crate::send_queue::unacknowledged_bytes;
 use bytes::{Bytes, BytesMut};
 use causeway_runtime::scheduling::after_ready_tasks;
 use http::header::{CONNECTION, CONTENT_LENGTH, TE, TRANSFER_ENCODING};
@@ -391,7 +391,7 @@ async fn read_response(
 /// Whether the application closed the connection before the request arrived: it acknowledged none
 /// of the `written` bytes.
 fn closed_before_request(tcp: &TcpStream, written: usize) -> bool {
-    unacknowledged::bytes(tcp) >= written
+    unacknowledged_bytes(tcp) >= written
 }
 
 #[cfg(test)]

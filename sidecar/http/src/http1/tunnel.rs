@@ -5,6 +5,8 @@ use super::reader::Http1Reader;
 use super::writer::write;
 use bytes::Bytes;
 use std::io;
+use std::sync::Arc;
+use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 
 /// A connection after an upgrade or `CONNECT`.
@@ -26,6 +28,11 @@ pub struct PendingUpgrade(pub(super) oneshot::Receiver<Http1Tunnel>);
 impl Http1Tunnel {
     pub(super) fn new(reader: Http1Reader) -> Self {
         Self(reader)
+    }
+
+    /// The TCP connection that carries it.
+    pub fn tcp(&self) -> Arc<TcpStream> {
+        Arc::clone(&self.0.socket.tcp)
     }
 
     /// Splits the tunnel into its halves.

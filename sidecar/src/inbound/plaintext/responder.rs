@@ -6,10 +6,11 @@ use crate::external_auth::ClientHeaderEdits;
 use crate::inbound::http::{RequestFailure, Responder, closed_response};
 use crate::inbound::refusal::StreamRefusal;
 use crate::local_response::{ErrorFormat, LocalResponse, denial_prefix};
+use crate::relay::relay_plain_tunnel;
 use bytes::Bytes;
 use causeway_http::{
     AppBody, AppError, AppSender, InterimResponses, InterimSender, PendingUpgrade, ReasonPhrase,
-    RefusingHop, ResetStream, ResponseHead, TunnelReader, TunnelWriter, WithholdResponse,
+    RefusingHop, ResetStream, ResponseHead, WithholdResponse,
 };
 use causeway_model::ReasonCode;
 use causeway_wire::CloseCode;
@@ -88,15 +89,12 @@ impl Responder for PlaintextResponder {
         let relayed = async {
             let gone = ErrorKind::NotConnected;
             let caller = self.upgrade.take().ok_or(gone)?.wait().await;
-            let (from_caller, to_caller) = caller.ok_or(gone)?.split();
-            let (from_app, to_app) = sender.into_tunnel().await.ok_or(gone)?.split();
-            tokio::try_join!(
-                copy(from_caller, to_app, |count| access.meter.add_from_mesh(count)),
-                copy(from_app, to_caller, |count| access.meter.add_to_mesh(count)),
-            )
+            let caller = caller.ok_or(gone)?;
+            let application = sender.into_tunnel().await.ok_or(gone)?;
+            relay_plain_tunnel(caller, application, &access.meter).await.map_err(io::Error::other)
         };
         match relayed.await {
-            Ok(_) => access.set_reason(ReasonCode::Done),
+            Ok(()) => access.set_reason(ReasonCode::Done),
             Err(error) => {
                 access.record_failure(ReasonCode::TcpReset, &error);
                 self.connection.cancel();
@@ -247,23 +245,5 @@ impl Body for RelayedBody {
 
     fn size_hint(&self) -> SizeHint {
         self.hint
-    }
-}
-
-async fn copy(
-    mut from: TunnelReader,
-    mut to: TunnelWriter,
-    count: impl Fn(usize),
-) -> io::Result<()> {
-    loop {
-        let bytes = from.read().await?;
-        if bytes.is_empty() {
-            to.finish();
-            return Ok(());
-        }
-        count(bytes.len());
-        to.write(bytes).await?;
-        // a fast transfer must not starve other connections
-        tokio::task::consume_budget().await;
     }
 }

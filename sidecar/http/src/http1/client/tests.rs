@@ -18,7 +18,7 @@ async fn only_an_undelivered_request_may_be_resent() {
     tcp.write_all(b"begins").await.unwrap();
     application.read_exact(&mut [0; 6]).await.unwrap();
     let began = Instant::now();
-    while unacknowledged::bytes(&tcp) > 0 {
+    while unacknowledged_bytes(&tcp) > 0 {
         assert!(began.elapsed() < Duration::from_secs(10));
         tokio::task::yield_now().await;
     }
