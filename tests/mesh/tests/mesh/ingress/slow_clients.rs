@@ -10,6 +10,8 @@ use std::time::Instant;
 const FLAGS: &str = "--http IP:8080=web.shop:80 --https IP:8443=web.shop:80 --max-per-client 9000";
 /// The bound in docs/ingress.md for a connection with one request, in KiB.
 const KIB_PER_CLIENT: u64 = 512;
+/// Requests per round trip, so that a slow machine still cancels faster than a client may.
+const BATCH: u32 = 10;
 
 #[derive(Clone, Copy, Debug)]
 enum Stall {
@@ -134,6 +136,19 @@ fn every_stalled_client_is_released() {
     wait_until(3 * SOON, "nothing is open", || open_requests(&ingress) + connections() == 0.0);
 }
 
+/// Sends `frames` and a ping. Returns whether the ping is answered before `ENHANCE_YOUR_CALM`.
+fn is_tolerated(tcp: &mut TcpStream, frames: &[u8]) -> bool {
+    // fails once the ingress has closed the connection
+    let _ = tcp.write_all(&[frames, &frame(6, 0, 0, b"accepted")].concat());
+    loop {
+        match read_frame(tcp, &[6, 7]) {
+            (6, payload) if payload == b"accepted" => return true,
+            (7, payload) if payload[7] == 0xb => return false,
+            _ => {}
+        }
+    }
+}
+
 #[test]
 fn a_client_that_cancels_all_its_requests_loses_its_connection() {
     let Some(edge) = Edge::new("ingress-resets", "curl") else { return };
@@ -141,14 +156,24 @@ fn a_client_that_cancels_all_its_requests_loses_its_connection() {
     let _web = edge.serve(WEB, &app);
     let _ingress = edge.start(&[], "--http IP:8080=web.shop:80");
     let mut tcp = connect_http2(&edge);
-    // A POST whose body never comes. The ping shows that the ingress has accepted it.
-    let last = (1..2000).step_by(2).position(|stream| {
-        let request = frame(1, 4, stream, b"\x83\x86\x84\x01\x01a\x0f\x0d\x019");
-        let _ = tcp.write_all(&[request, frame(6, 0, 0, &[0; 8])].concat());
-        let (kind, payload) = read_frame(&mut tcp, &[6, 7]);
-        let _ = tcp.write_all(&frame(3, 0, stream, &[0, 0, 0, 8]));
-        kind == 7 && payload[7] == 0xb
-    });
-    assert!(last.is_some_and(|last| (400..500).contains(&last)), "{last:?}");
+    let began = Instant::now();
+    let mut cancelled = 0;
+    let mut streams = Vec::new();
+    loop {
+        // POSTs whose bodies never come, after the resets of the previous ones
+        let resets = streams.iter().map(|&stream| frame(3, 0, stream, &[0, 0, 0, 8]));
+        let mut frames: Vec<Vec<u8>> = resets.collect();
+        cancelled += u32::try_from(streams.len()).unwrap();
+        streams = (cancelled..cancelled + BATCH).map(|number| 2 * number + 1).collect();
+        let post = b"\x83\x86\x84\x01\x01a\x0f\x0d\x019";
+        frames.extend(streams.iter().map(|&stream| frame(1, 4, stream, post)));
+        if !is_tolerated(&mut tcp, &frames.concat()) {
+            break;
+        }
+        // Each 5 ms that pass allow one more.
+        let allowed = 500 + began.elapsed().as_millis() / 5;
+        assert!(u128::from(cancelled) < allowed && began.elapsed() < 3 * SOON, "{cancelled}");
+    }
+    assert!(cancelled >= 400, "{cancelled}");
     assert_has(&edge.curl("a.test:8080"), &[" 200 "]);
 }
