@@ -11,13 +11,19 @@ pub fn trim() {
     }
 }
 
-/// Stops glibc from raising its thresholds to the largest block freed so far. Each thread's arena
-/// would then keep twice that size, out of the reach of [`trim`].
+/// Limits the free memory that glibc keeps at the end of each arena, out of the reach of [`trim`].
+/// It would otherwise allow twice the largest block freed so far, in eight arenas per processor.
 pub fn fix_thresholds() {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
-    // SAFETY: `mallopt` takes only integers, and `free` changes the same settings at any time.
-    unsafe {
-        libc::mallopt(libc::M_MMAP_THRESHOLD, 1 << 20);
-        libc::mallopt(libc::M_TRIM_THRESHOLD, 1 << 20);
+    {
+        // SAFETY: `mallopt` takes only integers, and changes settings under the allocator's lock.
+        let set = |setting, value| unsafe { libc::mallopt(setting, value) };
+        set(libc::M_MMAP_THRESHOLD, 1 << 20);
+        set(libc::M_TRIM_THRESHOLD, 128 << 10);
+        if std::env::var_os("MALLOC_ARENA_MAX").is_none()
+            && let Ok(processors) = std::thread::available_parallelism()
+        {
+            set(libc::M_ARENA_MAX, processors.get().try_into().unwrap_or(libc::c_int::MAX));
+        }
     }
 }
