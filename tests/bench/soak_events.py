@@ -18,6 +18,16 @@ HOLD = (0.5, 10.0)
 HANDOVER_SECONDS = 10
 # A replaced process waits for silent clients until their connections time out.
 REPLACED_SECONDS = 900
+# Together, more changes than a gateway's audit log, document history and event log keep.
+FILLING_POLICIES, FILLING_ROUNDS = 30, 160
+FILLING_POLICY = """
+apiVersion: causeway/v1
+kind: AccessPolicy
+metadata: {{ name: unused-{index}.soak }}
+spec:
+  service: unused-{index}.soak
+  rules: [{{ action: deny, from: [{{ namespace: team-{number} }}] }}]
+"""
 DOCUMENTS = """
 apiVersion: causeway/v1
 kind: AccessPolicy
@@ -55,6 +65,16 @@ class Events:
         for process, since in self._replaced.items():
             if process.running() and time.monotonic() - since > REPLACED_SECONDS:
                 raise BenchError(f"the replaced process {process.pid} of {process.name} still runs")
+
+    def fill_histories(self, cluster: Cluster) -> None:
+        """Brings the bounded records of changes to their limits. The events would take a day for
+        that, and the growth could not be told from a leak."""
+        for number in range(FILLING_ROUNDS):
+            policies = (
+                FILLING_POLICY.format(index=index, number=number)
+                for index in range(FILLING_POLICIES)
+            )
+            self._apply(cluster, "---".join(policies))
 
     def plan(self) -> Iterator[tuple[Callable[[Cluster], None], Cluster]]:
         """Endless rounds with every event once, in random order."""
@@ -95,9 +115,7 @@ class Events:
         self.setup.remove(gateway)
 
     def change_documents(self, cluster: Cluster) -> None:
-        file = self.setup.workdir / "documents.yaml"
-        file.write_text(DOCUMENTS.format(service=SERVICES[cluster], number=self.number))
-        self.setup.run_cli("apply", "--context", cluster.name, "-f", file)
+        self._apply(cluster, DOCUMENTS.format(service=SERVICES[cluster], number=self.number))
 
     def hot_restart(self, cluster: Cluster) -> None:
         name = mesh.sidecar_name(cluster, soak_mesh.RESTARTED_SERVER)
@@ -131,6 +149,11 @@ class Events:
 
     def pause_application(self, _: Cluster) -> None:
         self._pause(self.application)
+
+    def _apply(self, cluster: Cluster, documents: str) -> None:
+        file = self.setup.workdir / "documents.yaml"
+        file.write_text(documents)
+        self.setup.run_cli("apply", "--context", cluster.name, "-f", file)
 
     def _any_gateway(self, cluster: Cluster) -> str:
         return gateway_name(cluster, self.random.randint(1, GATEWAYS[cluster]))
