@@ -1,5 +1,6 @@
 //! Shared by the fuzz targets: input splitting and round-trip checks.
 
+use causeway_model::format;
 use causeway_wire::codec;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -23,6 +24,12 @@ pub fn parts(mut input: &[u8]) -> impl Iterator<Item = &[u8]> {
         input = rest;
         Some(part)
     })
+}
+
+/// Decodes `bytes`, which lack a header, in the oldest format version in which they are valid.
+pub fn decode_any_version<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+    (1..=format::LATEST)
+        .find_map(|header| format::decode(header, || codec::from_slice(bytes))?.ok())
 }
 
 /// Checks that a decoded `value` encodes to bytes that decode to the same value. The bytes may

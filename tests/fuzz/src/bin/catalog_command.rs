@@ -2,9 +2,8 @@
 #![no_main]
 
 use causeway_catalog::{Catalog, Command};
-use causeway_fuzz::{assert_round_trips, parts};
+use causeway_fuzz::{assert_round_trips, decode_any_version, parts};
 use causeway_model::Revision;
-use causeway_wire::codec;
 use data_encoding::HEXLOWER;
 use libfuzzer_sys::fuzz_target;
 use std::sync::LazyLock;
@@ -15,7 +14,7 @@ static INITIALISED: LazyLock<Catalog> = LazyLock::new(|| {
         include_str!("../../../../registry/store/tests/golden/v1/command.init-cluster.hex");
     let bytes = HEXLOWER.decode(golden.replace('\n', "").as_bytes()).expect("a golden file");
     let mut catalog = Catalog::new();
-    let init: Command = codec::from_slice(&bytes).expect("a golden file");
+    let init: Command = decode_any_version(&bytes).expect("a golden file");
     catalog.apply(Revision(1), &init).outcome.expect("the first command");
     catalog
 });
@@ -24,7 +23,7 @@ fuzz_target!(|input: &[u8]| {
     let mut one = INITIALISED.clone();
     let mut two = INITIALISED.clone();
     for (part, revision) in parts(input).zip(2..) {
-        let Ok(command) = codec::from_slice::<Command>(part) else { continue };
+        let Some(command) = decode_any_version::<Command>(part) else { continue };
         assert_round_trips(&command);
         let applied = one.apply(Revision(revision), &command);
         if let Err(refusal) = &applied.outcome {

@@ -45,7 +45,7 @@ fn frames<'a>(pieces: impl Iterator<Item = &'a [u8]>) -> (Vec<Frame>, Result<boo
 
 fn check<M: Message + PartialEq + Debug>(frame: &Frame) {
     let Ok(Some(message)) = M::from_frame(frame) else { return };
-    assert_eq!((message.kind(), M::VERSION), (frame.kind, frame.version));
+    assert_eq!(message.kind(), frame.kind);
     let written = match message.to_frame() {
         Ok(written) => written,
         // A re-encoded address may be longer.

@@ -2,7 +2,7 @@
 //! limits.
 #![no_main]
 
-use causeway_fuzz::{assert_round_trips, parts};
+use causeway_fuzz::{assert_round_trips, decode_any_version, parts};
 use causeway_model::NodeId;
 use causeway_presence::{
     Incarnation, PresenceConfig, PresenceMessage, PresenceTracker, WorkloadRow,
@@ -21,7 +21,7 @@ fuzz_target!(|input: &[u8]| {
         PresenceTracker::new(NodeId(1), Incarnation(1), PresenceConfig::default(), now);
     SIBLINGS.iter().for_each(|&node| presence.handle_peer_up(now, node));
     for (part, &from) in parts(input).zip(SIBLINGS.iter().cycle()) {
-        let Ok(message) = codec::from_slice::<PresenceMessage>(part) else { continue };
+        let Some(message) = decode_any_version::<PresenceMessage>(part) else { continue };
         assert_round_trips(&message);
         adopt(&mut presence, now, &message);
         let bounded = message.check().is_ok();
