@@ -54,6 +54,8 @@ pub struct Gateway {
 
 /// Runs a gateway until it receives a shutdown signal.
 pub fn run(config: GatewayConfig) -> Result<(), GatewayError> {
+    // before any thread gets an arena
+    causeway_runtime::memory::fix_thresholds();
     init_logs(config.log.as_deref(), config.log_format)?;
     if let Err(error) = causeway_runtime::limits::raise_nofile() {
         tracing::debug!(%error, "cannot raise the limit of open files");

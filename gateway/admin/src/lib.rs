@@ -57,7 +57,6 @@ pub use health_checks::local_causes;
 /// Builds the admin API router. `peers` is used to query other gateways. `credential` is the
 /// initial shared credential, which gateways write into contexts until it is replaced.
 pub fn router(state: GatewayState, peers: ClusterPeers, credential: String) -> Router {
-    causeway_runtime::memory::fix_thresholds();
     let routes = handlers::routes(&state, peers)
         .layer(Extension(InitialCredential(credential.as_str().into())))
         .layer(middleware::from_fn_with_state(state.clone(), suggest_closest_name))
