@@ -88,11 +88,16 @@ impl SplitFleet {
 
         let began = Instant::now();
         self.at(0).ok(&format!("federation remove {}", removed.name()));
-        // The removed cluster also closes its streams by itself, so they alone prove nothing.
-        others.clone().for_each(|other| self.wait_unlinked(other, removed));
         for stream in &streams {
             ended(stream);
         }
+        // The removed cluster also closes its streams by itself, so they alone prove nothing. On a
+        // busy machine, asking one cluster after another would take longer than the removal.
+        std::thread::scope(|scope| {
+            for other in others.clone() {
+                scope.spawn(move || self.wait_unlinked(other, removed));
+            }
+        });
         let took = began.elapsed();
         println!("a removed member lost all links and {} streams in {took:.2?}", streams.len());
         assert!(took < within(REMOVED));
