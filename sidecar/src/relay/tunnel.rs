@@ -18,10 +18,10 @@ use tokio::net::TcpStream;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TunnelError {
     /// Reading from an application, or from a caller without a sidecar, failed.
-    #[error("cannot read from the TCP connection: {0}")]
+    #[error("cannot read from the client or application connected to this sidecar: {0}")]
     ApplicationRead(io::Error),
     /// Writing to it failed.
-    #[error("cannot write to the TCP connection: {0}")]
+    #[error("cannot write to the client or application connected to this sidecar: {0}")]
     ApplicationWrite(io::Error),
     /// Receiving from the peer failed.
     #[error(transparent)]
@@ -71,7 +71,8 @@ pub(crate) async fn relay_plain_tunnel(
     application: Http1Tunnel,
     meter: &ByteMeter,
 ) -> Result<(), TunnelError> {
-    let (caller_tcp, application_tcp) = (caller.tcp(), application.tcp());
+    let caller_tcp = caller.tcp();
+    let application_tcp = application.tcp();
     let (from_caller, to_caller) = caller.split();
     let (from_application, to_application) = application.split();
     let mut up = pin!(copy_plain(from_caller, to_application, &application_tcp, |count| {
