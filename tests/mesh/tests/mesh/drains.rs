@@ -81,12 +81,14 @@ fn draining_server_notifies_peers_and_finishes_open_connections() {
     assert!(leaves.process.exit().is_none(), "it waits for what is open");
     assert_eq!(health(leaves), Some((503, 200)));
     open.iter().for_each(|stream| echo(stream).unwrap());
-    let begun = leaves.scrape().sum("causeway_sidecar_connections_total", "direction=\"inbound\"");
-    for _ in 0..20 {
-        echo(&echoing(addr)).unwrap();
-    }
-    let now = leaves.scrape().sum("causeway_sidecar_connections_total", "direction=\"inbound\"");
-    assert_eq!(now, begun, "callers go elsewhere");
+    let accepted =
+        || leaves.scrape().sum("causeway_sidecar_connections_total", "direction=\"inbound\"");
+    // The client hears of it after the gateway, and is served in the meantime.
+    wait_until(within(Duration::from_secs(1)), "callers go elsewhere", || {
+        let before = accepted();
+        (0..20).for_each(|_| echo(&echoing(addr)).unwrap());
+        accepted() == before
+    });
     drop(open);
     let left = Instant::now();
     assert_eq!(leaves.process.wait_exit(SOON).code(), Some(0), "{}", leaves.process.tail());
