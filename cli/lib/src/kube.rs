@@ -70,8 +70,12 @@ async fn connect_with_role(client: &KubeClient<'_>) -> Result<(ContextFile, Port
     Ok((file, forward, port))
 }
 
-/// Whether Kubernetes has refused everything that `error` lists.
+/// Whether Kubernetes has refused everything that `error` lists, and nothing is left to try. A Role
+/// that refuses WebSockets may still work with `kubectl`.
 fn is_denied(error: &anyhow::Error) -> bool {
-    let causes = error.downcast_ref::<CliError>().map_or(&[][..], |error| &error.causes);
-    !causes.is_empty() && causes.iter().all(|cause| error::is_forbidden(cause))
+    error.downcast_ref::<CliError>().is_some_and(|CliError { reason, causes, .. }| {
+        reason.as_str() != "kubectl-missing"
+            && !causes.is_empty()
+            && causes.iter().all(|cause| error::is_forbidden(cause))
+    })
 }

@@ -152,6 +152,16 @@ fn kubectl_forwards_the_port_if_the_websocket_is_refused() {
 }
 
 #[test]
+fn access_for_teams_does_not_hide_that_kubectl_is_missing() {
+    let controller = json!({ "metadata": { "name": "causeway-controller" } });
+    let mut answers = installation();
+    answers.insert(0, ("/services?", list(&[controller])));
+    let server = MockApiServer::start(&answers);
+    assert_status_fails(&mut server.command(), "reason: kubectl-missing");
+    assert_status_fails(&mut with_kubectl(&server, "nothing", ""), "--kube-team");
+}
+
+#[test]
 fn kubectl_sends_the_requests_if_the_credential_is_refused_or_unsupported() {
     let mut server = MockApiServer::start(&[("GET", json!({ "code": 401 }))]);
     for user in [json!({}), json!({ "auth-provider": { "name": "other", "config": {} } })] {
