@@ -1,7 +1,7 @@
 //! Traffic that has left a degraded path, and when it returns.
 
 use crate::candidates::{CandidateSet, LinkPathId};
-use crate::quality::PathFault;
+use crate::quality::{PathFault, PathQuality, SEVERE_LOSS};
 use crate::search::Degradation;
 use crate::trial::{MIN_TRIAL_RATE, PathTrial};
 use causeway_wire::cid::mix;
@@ -12,6 +12,8 @@ use std::time::{Duration, Instant};
 const DRAINED_AFTER: Duration = Duration::from_secs(2);
 /// How long the path is measured without load: after that time, and before each trial.
 const IDLE_CHECK: Duration = Duration::from_secs(1);
+/// The same after moderate loss, which would often spare the probes of one second.
+const IDLE_LOSS_CHECK: Duration = Duration::from_secs(3);
 /// The longest and the shortest time between attempts to return.
 const MAX_RETURN_INTERVAL: Duration = Duration::from_secs(15);
 pub(crate) const MIN_RETURN_INTERVAL: Duration = Duration::from_secs(8);
@@ -49,7 +51,7 @@ impl PathDiversion {
             to,
             kept: BTreeSet::new(),
             since: now,
-            next_check: now + DRAINED_AFTER + IDLE_CHECK,
+            next_check: now + DRAINED_AFTER + idle_check(cause.fault),
             is_clean_when_idle: false,
             is_confirmed: false,
             trial: None,
@@ -99,16 +101,17 @@ impl PathDiversion {
     /// Whether the path that was left needs frequent probes.
     pub(crate) fn is_checking(&self, now: Instant) -> bool {
         let is_known = self.is_confirmed && self.limit().is_some();
-        !is_known && now + IDLE_CHECK * 3 / 2 >= self.next_check
+        !is_known && now + idle_check(self.cause.fault) + IDLE_CHECK / 2 >= self.next_check
     }
 
     /// A fault that ends with the traffic is a rate limit. Other gateways may still load the path
     /// at first, so this is repeated.
     fn classify(&mut self, paths: &CandidateSet) {
-        let Some(idle) = paths.measure(self.cause.path, paths.ago(IDLE_CHECK)) else { return };
+        let since = paths.ago(idle_check(self.cause.fault));
+        let Some(idle) = paths.measure(self.cause.path, since) else { return };
         // the traffic may fill an uplink that both paths share
         let is_shared = paths
-            .measure(self.to, paths.ago(IDLE_CHECK))
+            .measure(self.to, since)
             .is_some_and(|chosen| !chosen.is_clean() && !idle.is_more_impaired_than(&chosen));
         self.is_clean_when_idle = (idle.is_clean() || is_shared) && !paths.is_too_long(&idle);
         let has_just_left = paths.now < self.since + MIN_RETURN_INTERVAL;
@@ -147,9 +150,25 @@ impl PathDiversion {
             self.cause.rate = tried.delivered;
             self.cause.fault = PathFault::Throttled(tried.delivered);
         }
-        let is_repaired = tried.is_clean() && !paths.is_too_long(&tried);
-        Some(tried.delivered >= trial.rate / 2 && (is_repaired || tried.cost() <= chosen.cost()))
+        // half a trial has too few packets to rule out moderate loss
+        if is_moderate_loss(self.cause.fault) && !self.is_clean_when_idle && tried.fault().is_none()
+        {
+            return Some(false);
+        }
+        let whole = paths.measure(trial.path, paths.ago(RETURN_TRIAL))?;
+        let is_good = |quality: &PathQuality| {
+            quality.is_clean() && !paths.is_too_long(quality) || quality.cost() <= chosen.cost()
+        };
+        Some(tried.delivered >= trial.rate / 2 && is_good(&tried) && is_good(&whole))
     }
+}
+
+fn is_moderate_loss(fault: PathFault) -> bool {
+    matches!(fault, PathFault::Loss(loss) if loss < 2 * SEVERE_LOSS)
+}
+
+fn idle_check(fault: PathFault) -> Duration {
+    if is_moderate_loss(fault) { IDLE_LOSS_CHECK } else { IDLE_CHECK }
 }
 
 /// The time until a trial. Gateways that have left a line together must not test it together.

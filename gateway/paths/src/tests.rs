@@ -117,7 +117,8 @@ fn equal_loss_under_light_traffic_is_no_reason_to_move() {
 
 #[test]
 fn a_transfer_leaves_moderate_loss_only_for_a_path_without_it() {
-    for seed in seeds() {
+    // with these seeds, the path that was left loses almost nothing for a second
+    for seed in seeds().chain([55, 65]) {
         for (other_loss, moves) in [(4, 0), (0, 1)] {
             let paths: [(_, &[usize]); 2] = [(udp(0), &[0]), (udp(1), &[1])];
             let mut link = SimulatedLink::new(seed, &[hop(20, 40); 2], &paths);
