@@ -61,7 +61,8 @@ class Routes:
         self.set(name, prefix, mark)
         while self.mark(prefix) != mark:
             if time.monotonic() > began + 60:
-                sys.exit(f"the route {name} has no effect after 60 s")
+                status = self.api.call("GET", self.path("HTTPRoute", name)).get("status")
+                sys.exit(f"the route {name} has no effect after 60 s; its status: {status}")
         return (time.monotonic() - began) * 1000
 
     def fill(self, count: int) -> None:
