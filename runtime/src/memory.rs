@@ -27,7 +27,6 @@ pub use socket_buffers::{count_remote_socket, local_socket_buffer, remote_socket
 pub use waiting_budget::{MemoryLimitError, WaitingConnectionPermit};
 
 use crate::clock::next_tick;
-use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 const TRIM_INTERVAL: Duration = Duration::from_secs(4);
@@ -37,7 +36,7 @@ const SMALL_PROCESS: usize = 16 << 20;
 const SMALL_PROCESS_TRIM_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Returns freed memory to the system regularly, and refills the reserve.
-pub async fn trim_periodically() -> Infallible {
+pub async fn trim_periodically() -> ! {
     let mut trimmed = Instant::now();
     loop {
         next_tick(if is_critical() { CRITICAL_TRIM_INTERVAL } else { TRIM_INTERVAL }).await;

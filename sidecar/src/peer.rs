@@ -48,7 +48,6 @@ use half_closed::HalfClosedStreams;
 use identity_header::IdentityHeader;
 use liveness::ConnectionLiveness;
 use parking_lot::Mutex;
-use std::convert::Infallible;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::Ordering::Relaxed;
@@ -332,7 +331,7 @@ impl PeerConnection {
 
     /// Marks the connection and the sidecar as active while there are streams, and counts its
     /// packets in that time.
-    async fn track_activity(&self, overlay: &Overlay, meter: &mut WireMeter<'_>) -> Infallible {
+    async fn track_activity(&self, overlay: &Overlay, meter: &mut WireMeter<'_>) -> ! {
         loop {
             self.first_stream.notified().await;
             let _guard = overlay.keep_active();

@@ -2,6 +2,7 @@
 
 use parking_lot::Mutex;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
+use rustls::crypto::aws_lc_rs;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use serde_json::{Value, json};
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -39,7 +40,8 @@ impl MockApiServer {
         let certificate = params.self_signed(&key).unwrap();
         let chain = vec![certificate.der().clone()];
         let key = key.serialize_der().try_into();
-        let tls = ServerConfig::builder().with_no_client_auth();
+        let tls = ServerConfig::builder_with_provider(aws_lc_rs::default_provider().into());
+        let tls = tls.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
         let tls = Arc::new(tls.with_single_cert(chain, key.unwrap()).unwrap());
         let answers: Vec<_> =
             answers.iter().map(|(part, answer)| (part.to_string(), answer.clone())).collect();

@@ -14,7 +14,6 @@ use causeway_model::{SpiffeId, TrustDomain};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
-use std::convert::Infallible;
 use std::fmt::Display;
 use std::net::SocketAddr;
 use std::str::FromStr;
@@ -111,9 +110,9 @@ impl AuditActor {
 }
 
 impl<S: Send + Sync> FromRequestParts<S> for AuditActor {
-    type Rejection = Infallible;
+    type Rejection = !;
 
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, !> {
         let name =
             parts.extensions.get::<AdminPrincipal>().map_or(SHARED_NAME, |operator| &operator.name);
         let from = parts.extensions.get::<ConnectInfo<SocketAddr>>();

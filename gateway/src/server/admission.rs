@@ -52,7 +52,7 @@ pub(super) struct HandshakeSlot(OwnedSemaphorePermit);
 
 impl HandshakeSlot {
     /// Holds the slot for [`SLOT_TIME`], or until the future is dropped. Never completes.
-    pub(super) async fn hold(self) -> std::convert::Infallible {
+    pub(super) async fn hold(self) -> ! {
         sleep(SLOT_TIME).await;
         drop(self.0);
         std::future::pending().await

@@ -178,7 +178,7 @@ impl Tunnel {
         reader: impl AsyncRead,
         inbox: &mpsc::Sender<TunnelBatch>,
         wake: impl Fn(),
-    ) -> io::Result<std::convert::Infallible> {
+    ) -> io::Result<!> {
         let mut reader = std::pin::pin!(reader);
         loop {
             let batch = timeout(IDLE_TIMEOUT, read_batch(&mut reader, self.addr)).await;
@@ -191,7 +191,7 @@ impl Tunnel {
         }
     }
 
-    async fn write(&self, writer: impl AsyncWrite) -> io::Result<std::convert::Infallible> {
+    async fn write(&self, writer: impl AsyncWrite) -> io::Result<!> {
         let mut writer = std::pin::pin!(writer);
         loop {
             while let Some(frame) = self.next_frame() {

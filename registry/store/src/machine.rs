@@ -18,7 +18,7 @@ use causeway_model::Revision;
 use futures_util::{Stream, TryStreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{OptionalSend, RaftSnapshotBuilder};
-use redb::WriteTransaction;
+use redb::{ReadableTable, WriteTransaction};
 use std::io;
 use std::sync::Arc;
 

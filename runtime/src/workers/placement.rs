@@ -112,7 +112,7 @@ impl WorkerPlacement {
             return Some(usize::try_from(workers.metrics.worker_moves.get()).ok()? % active);
         }
         let take = |surplus: u64| surplus.checked_sub(weight?.max(1));
-        worker.surplus.fetch_update(Relaxed, Relaxed, take).ok()?;
+        worker.surplus.try_update(Relaxed, Relaxed, take).ok()?;
         Some(worker.recipient.load(Relaxed))
     }
 }

@@ -13,7 +13,6 @@ use http::HeaderMap;
 use http_body_util::BodyExt;
 use hyper::body::{Body, Frame, SizeHint};
 use std::cell::RefCell;
-use std::convert::Infallible;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -377,7 +376,7 @@ pub trait StallTracker: Clone + Unpin + Send + Sync + 'static {
     fn needs_tracking(&self) -> bool;
 
     /// Polled while the application does not read the body, and dropped when it resumes.
-    fn track_stall(&self) -> impl Future<Output = Infallible> + Send;
+    fn track_stall(&self) -> impl Future<Output = !> + Send;
 }
 
 /// A body from the peer `P`, with a count of the bytes read. A short body is read on demand. A long

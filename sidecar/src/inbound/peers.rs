@@ -15,7 +15,6 @@ use causeway_transport::{
 use causeway_wire::CloseCode;
 use causeway_wire::data::{DataHello, EarlyHello};
 use causeway_wire::view::MAX_SILENT_WAIT;
-use std::convert::Infallible;
 use std::future::pending;
 use std::pin::pin;
 use std::sync::Arc;
@@ -211,7 +210,7 @@ impl InboundProxy {
 
     /// Keeps a replaced process running while `peer` is silent. It may have sent calls that it can
     /// only repeat at the successor if they are refused here.
-    async fn delay_exit_while_silent(&self, peer: &PeerConnection) -> Infallible {
+    async fn delay_exit_while_silent(&self, peer: &PeerConnection) -> ! {
         self.drain.started().await;
         let guard = self.drain.guard();
         tokio::select! {

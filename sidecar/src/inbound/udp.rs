@@ -20,7 +20,6 @@ use causeway_wire::CloseCode;
 use causeway_wire::data::{DataMessage, FlowStart, MAX_STREAM_HEADER, StreamAnswer, StreamHeader};
 use causeway_wire::datagram::FLOW_PREFIX;
 use socket2::SockRef;
-use std::convert::Infallible;
 use std::future::pending;
 use std::io::{self, ErrorKind};
 use std::pin::pin;
@@ -163,11 +162,11 @@ async fn forward_replies(
     sink: &FlowSink,
     uplink: &FlowUplink,
     outbox: &FlowOutbox,
-) -> Infallible {
+) -> ! {
     loop {
         let Ok(ready) = socket.ready(Interest::READABLE | Interest::ERROR).await else {
             // the runtime is shutting down
-            return pending().await;
+            pending().await
         };
         if ready.is_error() && is_refused(socket) {
             sink.record_refusal();

@@ -177,10 +177,15 @@ impl Interceptor {
         };
         let mesh = self.mesh.wait().await;
         accepted.access.src.get_or_insert_with(|| mesh.outbound.identity());
-        let follow = pin!(async { Some(resolved.as_mut()?.follow(&mesh.control).await) });
+        let follow = pin!(async {
+            if let Some(resolved) = &mut resolved {
+                resolved.follow(&mesh.control).await
+            }
+            std::future::pending::<!>().await
+        });
         tokio::select! {
             () = Arc::clone(&mesh.outbound).proxy_connection(accepted, route) => {}
-            Some(never) = poll_when_woken(follow) => match never {},
+            never = poll_when_woken(follow) => match never {},
         }
     }
 

@@ -9,7 +9,6 @@ use crate::routing::OutboundRoute;
 use causeway_balance::TrafficClass;
 use causeway_model::ServiceName;
 use causeway_wire::view::ServiceView;
-use std::convert::Infallible;
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
@@ -62,8 +61,8 @@ impl Preconnector {
 
     /// Keeps one connection to the service of a listener open while its nearest endpoints are in
     /// another cluster. Within a cluster, a handshake is too short to be worth that.
-    pub(super) async fn keep_connected(&self, mut route: OutboundRoute) -> Infallible {
-        let Ok(_permit) = self.permits.try_acquire() else { return pending().await };
+    pub(super) async fn keep_connected(&self, mut route: OutboundRoute) -> ! {
+        let Ok(_permit) = self.permits.try_acquire() else { pending().await };
         loop {
             let view = route.view.borrow_and_update().clone();
             if let Some(view) = view

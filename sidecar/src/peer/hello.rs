@@ -21,7 +21,6 @@ use causeway_wire::view::MAX_SILENT_WAIT;
 use causeway_wire::{CloseCode, Message};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -119,7 +118,7 @@ pub(crate) fn receive_reply(connection: Connection, mut recv: RecvStream) -> Pen
 
 /// Client side: closes the connection when a server should have sent some hello.
 pub(crate) async fn overdue(connection: &Connection) -> DataHelloError {
-    let never = std::future::pending::<Result<Infallible, _>>();
+    let never = std::future::pending::<Result<!, _>>();
     let Err(error) = with_timeout(connection, MIN_CLIENT_TIMEOUT, never).await;
     error
 }

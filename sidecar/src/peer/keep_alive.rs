@@ -4,7 +4,6 @@ use super::PeerConnection;
 use super::outage_probe_schedule::OutageProbeSchedule;
 use causeway_runtime::clock::next_tick;
 use causeway_transport::{Overlay, expedite_next_packet, last_acked};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -26,11 +25,7 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(10);
 impl PeerConnection {
     /// Sends keep-alives and keeps the suspect state up to date. `keep_alive` is their interval
     /// while the connection is active.
-    pub(crate) async fn monitor_liveness(
-        &self,
-        keep_alive: Duration,
-        overlay: &Overlay,
-    ) -> Infallible {
+    pub(crate) async fn monitor_liveness(&self, keep_alive: Duration, overlay: &Overlay) -> ! {
         let mut active = self.active.subscribe();
         let mut gateways = overlay.any_alive();
         let mut recovery = OutageProbeSchedule::default();
@@ -101,7 +96,7 @@ impl PeerConnection {
 
     /// The server's part: sends keep-alives while those of a client with streams are missing, and
     /// until the connection has recovered from that.
-    pub(crate) async fn probe_silent_client(&self, keep_alive: Duration) -> Infallible {
+    pub(crate) async fn probe_silent_client(&self, keep_alive: Duration) -> ! {
         let mut active = self.active.subscribe();
         let mut silence = Duration::ZERO;
         let mut recovery = OutageProbeSchedule::default();

@@ -6,7 +6,6 @@
 
 use causeway_transport::{Connection, FlowControl, TransportSettings, WindowBudget};
 use parking_lot::Mutex;
-use std::convert::Infallible;
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
@@ -82,9 +81,9 @@ impl StalledReaders {
 
     /// Poll this while a reader is blocked, and drop it when the reader resumes. Widens the
     /// connection window as needed.
-    pub(crate) async fn track_stall(&self) -> Infallible {
+    pub(crate) async fn track_stall(&self) -> ! {
         if self.flow_control.uses_credit() {
-            return pending().await;
+            pending().await
         }
         sleep(STALL_THRESHOLD).await;
         self.change(|count| count.saturating_add(1));

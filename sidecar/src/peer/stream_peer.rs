@@ -6,7 +6,6 @@ use causeway_http::StallTracker;
 use causeway_model::{ClusterId, Locality, SpiffeId, WorkloadId};
 use causeway_wire::data::{DataMessage, HTTP_SIGNALS, WorkloadDescription};
 use http::HeaderValue;
-use std::convert::Infallible;
 use std::fmt;
 use std::sync::Arc;
 
@@ -122,7 +121,7 @@ impl StallTracker for StreamPeer {
         self.readers().is_some_and(|readers| !readers.flow_control().uses_credit())
     }
 
-    async fn track_stall(&self) -> Infallible {
+    async fn track_stall(&self) -> ! {
         match self.readers() {
             Some(readers) => readers.track_stall().await,
             None => std::future::pending().await,

@@ -12,7 +12,6 @@ use crate::routing::OutboundRoute;
 use crate::socket_ownership::ListenerTasks;
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::time::Duration;
@@ -61,7 +60,7 @@ impl BoundIngress {
         }
     }
 
-    async fn refuse_clients(&self) -> Infallible {
+    async fn refuse_clients(&self) -> ! {
         tokio::time::sleep(JOIN_GRACE).await;
         let refuse = async |socket: &TcpListener| {
             let listener = tokio::net::TcpListener::from_std(socket.try_clone()?)?;

@@ -10,7 +10,6 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use serde_json::json;
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
@@ -180,7 +179,7 @@ async fn chain(
                     let answer = ask(&mut one(next.unwrap()).await, second).await;
                     let status = answer.status();
                     all(answer).await;
-                    Ok::<_, Infallible>(Response::builder().status(status).body(text("")).unwrap())
+                    Ok::<_, !>(Response::builder().status(status).body(text("")).unwrap())
                 }
             });
             let connection = hyper::server::conn::http1::Builder::new();

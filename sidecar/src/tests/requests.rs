@@ -12,7 +12,6 @@ use hyper::client::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -24,7 +23,7 @@ use tokio::time::timeout;
 pub(super) type Body = BoxBody<Bytes, hyper::Error>;
 
 pub(super) fn text(text: impl Into<Bytes>) -> Body {
-    Full::new(text.into()).map_err(|never: Infallible| match never {}).boxed()
+    Full::new(text.into()).map_err(|never: !| match never {}).boxed()
 }
 
 /// Echoes the body and trailers, and reports the request line in a header.
@@ -76,9 +75,8 @@ pub(super) fn web_on(listener: TcpListener, tag: &'static str) -> (SocketAddr, A
         while let Ok((tcp, _)) = listener.accept().await {
             counted.fetch_add(1, Relaxed);
             tokio::spawn(async move {
-                let answer = service_fn(|request| async {
-                    Ok::<_, Infallible>(respond(tag, request).await)
-                });
+                let answer =
+                    service_fn(|request| async { Ok::<_, !>(respond(tag, request).await) });
                 let builder = auto::Builder::new(TokioExecutor::new());
                 let _ = builder.serve_connection_with_upgrades(TokioIo::new(tcp), answer).await;
             });

@@ -16,7 +16,6 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use serde_json::{Value, json};
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -209,7 +208,7 @@ pub(super) async fn scripted(
                             .unwrap_or_default();
                         tokio::time::sleep(wait).await;
                         let response = Response::builder().status(status).body(text(said)).unwrap();
-                        Ok::<_, Infallible>(response)
+                        Ok::<_, !>(response)
                     }
                 });
                 let builder = auto::Builder::new(TokioExecutor::new());

@@ -29,7 +29,6 @@ async fn requests_pass_the_policies_of_every_service_on_the_port() {
 
 #[tokio::test]
 async fn unknown_policies_stop_new_connections_and_denials_also_open_ones() {
-    // an async closure here crashes incremental builds of rustc 1.95
     async fn check((addr, pod): (SocketAddr, Pod)) {
         pod.policies(Some(&[]));
         let mut tcp = open(addr, "a", "!a").await;

@@ -9,7 +9,6 @@ use causeway_runtime::RetainedFlow;
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 use socket2::{Domain, SockRef, Socket, Type};
-use std::convert::Infallible;
 use std::io::{self, ErrorKind, Read};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -53,7 +52,7 @@ impl FlowHandover {
     }
 
     /// Closes the sockets of ended flows.
-    pub(crate) async fn sweep(&self) -> Infallible {
+    pub(crate) async fn sweep(&self) -> ! {
         let is_open = |mut socket: &Socket| {
             socket.read(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
         };

@@ -8,7 +8,6 @@ use causeway_transport::{Connection, ConnectionError};
 use causeway_wire::datagram::{FlowId, OrderMarker};
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
-use std::convert::Infallible;
 use std::future::{pending, poll_fn};
 use std::pin::pin;
 use std::sync::Arc;
@@ -151,14 +150,14 @@ impl Drop for FlowSlot {
 }
 
 /// Discards datagrams on a connection that cannot have flows yet.
-pub(crate) async fn discard_datagrams(connection: &Connection) -> Infallible {
+pub(crate) async fn discard_datagrams(connection: &Connection) -> ! {
     let read = async {
         loop {
             connection.read_datagram().await?;
         }
     };
     // the connection's owner handles the close
-    let _: Result<Infallible, ConnectionError> = read.await;
+    let _: Result<!, ConnectionError> = read.await;
     pending().await
 }
 

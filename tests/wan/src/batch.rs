@@ -92,8 +92,7 @@ impl Receiver {
         let (mut headers, mut vectors): ([libc::mmsghdr; MESSAGES], [libc::iovec; MESSAGES]) =
             unsafe { (mem::zeroed(), mem::zeroed()) };
         let mut controls: [Control; MESSAGES] = [[0; 3]; MESSAGES];
-        let parts =
-            self.data.chunks_exact_mut(MESSAGE_SIZE).zip(&mut self.names).zip(&mut controls);
+        let parts = self.data.chunks_mut(MESSAGE_SIZE).zip(&mut self.names).zip(&mut controls);
         for ((header, vector), ((data, name), control)) in
             headers.iter_mut().zip(&mut vectors).zip(parts)
         {
@@ -133,15 +132,13 @@ impl Receiver {
 
     /// The messages from the last `receive`, except those without an IP source address.
     pub(crate) fn messages(&self) -> impl Iterator<Item = Message<'_>> {
-        self.received.iter().zip(self.data.chunks_exact(MESSAGE_SIZE)).filter_map(
-            |(received, data)| {
-                Some(Message {
-                    source: received.source?,
-                    data: data.get(..received.length)?,
-                    segment: received.segment,
-                })
-            },
-        )
+        self.received.iter().zip(self.data.chunks(MESSAGE_SIZE)).filter_map(|(received, data)| {
+            Some(Message {
+                source: received.source?,
+                data: data.get(..received.length)?,
+                segment: received.segment,
+            })
+        })
     }
 }
 
@@ -156,8 +153,8 @@ fn source_of(name: &SockAddrStorage, length: libc::socklen_t) -> Option<SocketAd
 /// The segment size from the `UDP_GRO` control message, if present.
 fn gro_segment(control: &Control, length: usize) -> Option<usize> {
     let mut bytes = [0u8; mem::size_of::<Control>()];
-    for (chunk, word) in bytes.chunks_exact_mut(8).zip(control) {
-        chunk.copy_from_slice(&word.to_ne_bytes());
+    for (chunk, word) in bytes.as_chunks_mut().0.iter_mut().zip(control) {
+        *chunk = word.to_ne_bytes();
     }
     let bytes = bytes.get(..length)?;
     let field = |at: usize| Some(i32::from_ne_bytes(bytes.get(at..at + 4)?.try_into().ok()?));
@@ -210,8 +207,8 @@ fn fill_gso(control: &mut Control, segment: usize) -> io::Result<()> {
     bytes[8..12].copy_from_slice(&libc::SOL_UDP.to_ne_bytes());
     bytes[12..16].copy_from_slice(&libc::UDP_SEGMENT.to_ne_bytes());
     bytes[16..18].copy_from_slice(&segment.to_ne_bytes());
-    for (word, chunk) in control.iter_mut().zip(bytes.chunks_exact(8)) {
-        *word = u64::from_ne_bytes(chunk.try_into().unwrap_or_default());
+    for (word, chunk) in control.iter_mut().zip(bytes.as_chunks().0) {
+        *word = u64::from_ne_bytes(*chunk);
     }
     Ok(())
 }

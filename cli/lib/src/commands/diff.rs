@@ -44,7 +44,7 @@ impl Args {
             Ok(true) => ExitCode::from(EXIT_DIFFERS),
             Err(error) if error.is::<OutputClosed>() => ExitCode::from(EXIT_DIFFERS),
             Err(error) => {
-                report_error(&error);
+                let _ = report_error(&error);
                 ExitCode::from(EXIT_FAILED)
             }
         }

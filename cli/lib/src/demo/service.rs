@@ -24,7 +24,6 @@ use axum::{Router, serve};
 use futures_util::stream::{Stream, unfold};
 use serde::Deserialize;
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -230,7 +229,7 @@ async fn ticks(Path(count): Path<u64>) -> Response {
 /// Builds a streaming response with a `Content-Length`.
 fn streamed(
     length: u64,
-    chunks: impl Stream<Item = Result<Bytes, Infallible>> + Send + 'static,
+    chunks: impl Stream<Item = Result<Bytes, !>> + Send + 'static,
 ) -> Response {
     let headers = HeaderMap::from_iter([(CONTENT_LENGTH, length.into())]);
     (headers, Body::from_stream(chunks)).into_response()

@@ -27,7 +27,8 @@ pub(super) fn client(context: &str) -> Result<Client, KubeError> {
         config.auth_info.exec = None;
     }
     let mut tls = config.rustls_client_config()?;
-    let verifier = ApiServerVerifier::new(roots).map_err(KubeError::unreachable)?;
+    let verifier = ApiServerVerifier::new(roots, Arc::clone(tls.crypto_provider()))
+        .map_err(KubeError::unreachable)?;
     tls.dangerous().set_certificate_verifier(Arc::new(verifier));
     let mut https = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http();
     if let Some(name) = config.tls_server_name.clone() {

@@ -2,6 +2,7 @@
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{VerifierBuilderError, WebPkiServerVerifier, verify_server_name};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
@@ -17,11 +18,16 @@ pub(super) struct ApiServerVerifier {
 
 impl ApiServerVerifier {
     /// Trusts `roots`, which are in DER format.
-    pub(super) fn new(roots: &[Vec<u8>]) -> Result<Self, VerifierBuilderError> {
+    pub(super) fn new(
+        roots: &[Vec<u8>],
+        provider: Arc<CryptoProvider>,
+    ) -> Result<Self, VerifierBuilderError> {
         let roots: Vec<_> = roots.iter().cloned().map(CertificateDer::from).collect();
         let mut store = RootCertStore::empty();
         store.add_parsable_certificates(roots.clone());
-        Ok(Self { roots, standard: WebPkiServerVerifier::builder(store.into()).build()? })
+        let standard =
+            WebPkiServerVerifier::builder_with_provider(store.into(), provider).build()?;
+        Ok(Self { roots, standard })
     }
 }
 

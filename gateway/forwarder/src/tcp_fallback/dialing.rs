@@ -8,7 +8,6 @@ use causeway_model::Backoff;
 use causeway_runtime::clock::next_tick;
 use causeway_transport::tunnel::{Tunnel, TunnelDialer, is_tunnel_addr};
 use rustc_hash::FxHashMap;
-use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -147,7 +146,7 @@ impl Drop for FallbackState {
     }
 }
 
-pub(super) async fn run(fallback: Arc<TcpFallback>, sources: Vec<IpAddr>) -> Infallible {
+pub(super) async fn run(fallback: Arc<TcpFallback>, sources: Vec<IpAddr>) -> ! {
     let shared = &fallback.shared;
     let dialer = TunnelDialer { sources, metrics: shared.tunnels.metrics.clone() };
     let mut gateways: FxHashMap<SourceClass, FallbackState> = FxHashMap::default();

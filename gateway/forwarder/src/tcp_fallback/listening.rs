@@ -3,7 +3,6 @@
 use super::TcpFallback;
 use causeway_transport::tunnel::{Tunnel, TunnelAcceptor};
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -22,7 +21,7 @@ const ADMISSION_TIMEOUT: Duration = Duration::from_secs(60);
 /// Delay after a failed accept, which is usually caused by a lack of descriptors.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 
-pub(super) async fn run(fallback: Arc<TcpFallback>, listener: TcpListener) -> Infallible {
+pub(super) async fn run(fallback: Arc<TcpFallback>, listener: TcpListener) -> ! {
     let mut acceptor = None;
     let mut unadmitted = VecDeque::new();
     loop {
@@ -79,7 +78,7 @@ impl TcpFallback {
         tunnel: &Tunnel,
         tcp: std::net::TcpStream,
         acceptor: &TunnelAcceptor,
-    ) -> io::Result<Infallible> {
+    ) -> io::Result<!> {
         let stream = tunnel.unless_closed(acceptor.accept(TcpStream::from_std(tcp)?)).await?;
         let unadmitted = async {
             sleep(ADMISSION_TIMEOUT).await;

@@ -13,7 +13,6 @@ use causeway_wire::data::{
 };
 use causeway_wire::{CloseCode, Message};
 use quinn::{Connection, ConnectionError, SendStream};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
@@ -37,12 +36,17 @@ impl FlowControl {
             self.receive(announce).await;
             self.lock().stripe_connections.close();
         };
-        let large_packets = async { Some(large_packets.as_ref()?.run(&self).await) };
+        let large_packets = async {
+            if let Some(large_packets) = &large_packets {
+                large_packets.run(&self).await
+            }
+            std::future::pending::<!>().await
+        };
         tokio::select! {
             // what arrived before a close is still delivered
             _ = async { tokio::join!(receive, self.accept_stripes(announced)) } => {}
             never = self.send_messages() => match never {},
-            Some(never) = large_packets => match never {},
+            never = large_packets => match never {},
             never = self.review_periodically() => match never {},
         }
         let mut state = self.lock();
@@ -69,7 +73,7 @@ impl FlowControl {
         }
     }
 
-    async fn review_periodically(&self) -> Infallible {
+    async fn review_periodically(&self) -> ! {
         loop {
             self.review_due.notified().await;
             while self.review(Instant::now()) {
@@ -79,7 +83,7 @@ impl FlowControl {
     }
 
     /// Opens the control stream when it is first needed, and sends the outbox on it.
-    async fn send_messages(&self) -> Infallible {
+    async fn send_messages(&self) -> ! {
         self.outbox_filled.notified().await;
         // an error means that the connection is closed, which `receive` notices too
         if let Ok(stream) = self.connection.open_uni().await {
@@ -91,7 +95,7 @@ impl FlowControl {
         std::future::pending().await
     }
 
-    async fn write_outbox(&self, mut stream: SendStream) -> Result<Infallible, FrameError> {
+    async fn write_outbox(&self, mut stream: SendStream) -> Result<!, FrameError> {
         stream.set_priority(CONTROL_PRIORITY)?;
         loop {
             let messages = std::mem::take(&mut self.lock().outbox);

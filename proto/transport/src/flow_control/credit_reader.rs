@@ -56,7 +56,7 @@ impl GrantedCredit {
             return None;
         }
         let withdraw = |offset| (offset < WITHDRAWN).then_some(WITHDRAWN);
-        let offset = self.waiting_at.fetch_update(Relaxed, Relaxed, withdraw).ok()?;
+        let offset = self.waiting_at.try_update(Relaxed, Relaxed, withdraw).ok()?;
         self.limit = offset + INITIAL_CREDIT;
         self.reserved_until = offset;
         self.reservation.set(0);

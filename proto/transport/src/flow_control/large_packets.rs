@@ -19,7 +19,6 @@ use causeway_wire::data::{
     DataMessage, LargePacketBinding, LargePacketEnd, LargePacketOffer, LargePacketRequest,
 };
 use quinn::Connection;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
@@ -133,7 +132,7 @@ impl LargePackets {
         Some(Self { endpoint: endpoint.large_packets()?, tls: Box::new(tls) })
     }
 
-    pub(super) async fn run(&self, main: &FlowControl) -> Infallible {
+    pub(super) async fn run(&self, main: &FlowControl) -> ! {
         // boxed, because most connections never get here
         let send = async {
             main.demand.sampled.notified().await;
@@ -146,7 +145,7 @@ impl LargePackets {
         tokio::join!(send, receive).0
     }
 
-    async fn send(&self, main: &FlowControl) -> Infallible {
+    async fn send(&self, main: &FlowControl) -> ! {
         let mut backoff = Backoff::new(MIN_RETRY_DELAY, MAX_RETRY_DELAY);
         let mut was_suitable = true;
         loop {
@@ -219,7 +218,7 @@ impl LargePackets {
     }
 
     /// Accepts a stripe connection for the request that has arrived, and for each later one.
-    async fn receive(&self, main: &FlowControl) -> Infallible {
+    async fn receive(&self, main: &FlowControl) -> ! {
         loop {
             if let Some(connection) = set_up(self.accept(main)).await {
                 tokio::select! {

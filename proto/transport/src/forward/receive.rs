@@ -44,7 +44,7 @@ impl ReceiveBatch {
 
     pub(super) fn fill(&mut self, socket: &UdpSocket) -> io::Result<usize> {
         self.filled.clear();
-        let mut rest = self.storage.chunks_exact_mut(MESSAGE_SIZE);
+        let mut rest = self.storage.chunks_mut(MESSAGE_SIZE);
         let mut buffers: [IoSliceMut<'_>; BATCH_SIZE] =
             std::array::from_fn(|_| IoSliceMut::new(rest.next().unwrap_or_default()));
         let received = receive(socket, &mut buffers, &mut self.spaces, &mut self.filled);
@@ -65,7 +65,7 @@ impl ReceiveBatch {
     pub fn iter(&self) -> impl Iterator<Item = ReceivedMessage<'_>> {
         self.filled
             .iter()
-            .zip(self.storage.chunks_exact(MESSAGE_SIZE))
+            .zip(self.storage.as_chunks::<MESSAGE_SIZE>().0)
             .filter(|(meta, _)| meta.len > 0)
             .map(|(meta, buffer)| ReceivedMessage {
                 from: meta.from,

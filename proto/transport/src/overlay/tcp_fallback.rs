@@ -6,7 +6,6 @@ use crate::tunnel::{Tunnel, TunnelDialer};
 use crate::udp::canonical;
 use causeway_model::Backoff;
 use causeway_runtime::clock::next_tick;
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +24,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(5);
 /// Maximum number of gateways that get a tunnel.
 const MAX_TUNNELS: usize = 8;
 
-pub(super) async fn run(inner: &Arc<Inner>) -> Infallible {
+pub(super) async fn run(inner: &Arc<Inner>) -> ! {
     // the waits cannot fail, because `inner` owns the sender
     let mut udp_works = inner.udp_works.subscribe();
     let mut delay = FIRST_FALLBACK_AFTER;
@@ -48,7 +47,7 @@ pub(super) async fn run(inner: &Arc<Inner>) -> Infallible {
 }
 
 /// Keeps a tunnel to the gateway at `index` of the table, whichever that is.
-async fn keep_tunnel(inner: Arc<Inner>, index: usize) -> Infallible {
+async fn keep_tunnel(inner: Arc<Inner>, index: usize) -> ! {
     let dialer =
         TunnelDialer { sources: vec![inner.local.ip()], metrics: inner.metrics.tunnels.clone() };
     let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);

@@ -2,7 +2,7 @@
 //!
 //! Opening a file with redb always writes to it, to run crash recovery and mark it as in use.
 
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, ErrorKind};
@@ -72,14 +72,14 @@ fn pieces(offset: u64, length: usize) -> impl Iterator<Item = (u64, usize, usize
 }
 
 impl StorageBackend for CopyOnWriteFile {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.state().len)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let state = self.state();
         if offset.checked_add(out.len() as u64).is_none_or(|end| end > state.len) {
-            return Err(ErrorKind::UnexpectedEof.into());
+            return Err(io::Error::from(ErrorKind::UnexpectedEof).into());
         }
         self.read_base(state.base, offset, out)?;
         for (block, within, at, size) in pieces(offset, out.len()) {
@@ -90,7 +90,7 @@ impl StorageBackend for CopyOnWriteFile {
         Ok(())
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         let mut state = self.state();
         if len < state.len {
             state.blocks.split_off(&len.div_ceil(BLOCK));
@@ -103,11 +103,11 @@ impl StorageBackend for CopyOnWriteFile {
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let mut state = self.state();
         let base = state.base;
         for (block, within, at, size) in pieces(offset, data.len()) {

@@ -65,7 +65,7 @@ fn open(path: &Path) -> Result<Database, DatabaseError> {
     if metadata.permissions().mode() & 0o077 != 0 {
         file.set_permissions(Permissions::from_mode(MODE))?;
     }
-    Ok(builder().create_with_backend(FileBackend::new(file)?)?)
+    Ok(builder().create_with_backend(FileBackend::new(file))?)
 }
 
 /// Opens the database at `path` without modifying it. Returns its size and the result of `read`.
@@ -105,12 +105,10 @@ pub(super) fn inspect<T>(
 /// possible.
 fn is_in_use(file: File) -> bool {
     let probe = file.try_clone();
-    let queried = FileBackend::new(file)
-        .map(|backend| backend.query_lock_range(Bound::Unbounded, Bound::Unbounded));
-    match queried {
-        Ok(Ok(used)) => used,
+    match FileBackend::new(file).query_lock_range(Bound::Unbounded, Bound::Unbounded) {
+        Ok(used) => used,
         // the file system has no range locks
-        _ => probe.is_ok_and(|file| is_locked(&file)),
+        Err(_) => probe.is_ok_and(|file| is_locked(&file)),
     }
 }
 
@@ -151,7 +149,7 @@ pub(super) fn create(
         }
         let file =
             OpenOptions::new().read(true).write(true).create_new(true).mode(MODE).open(&new)?;
-        let database = builder().create_with_backend(FileBackend::new(file)?)?;
+        let database = builder().create_with_backend(FileBackend::new(file))?;
         prepare(&database, owner)?;
         let mut transaction = database.begin_write()?;
         transaction.set_two_phase_commit(true);

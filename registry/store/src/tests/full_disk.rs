@@ -5,8 +5,8 @@ use crate::disk::RegistryDisk;
 use crate::{Registry, RegistryRole, StoreConfig};
 use causeway_model::NodeId;
 use causeway_wire::peer::RegistryMethod;
-use redb::StorageBackend;
 use redb::backends::InMemoryBackend;
+use redb::{BackendError, StorageBackend};
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -29,25 +29,25 @@ impl Filling {
 }
 
 impl StorageBackend for Filling {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.inner.len()
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.inner.read(offset, out)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.room()?;
         self.inner.set_len(len)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.room()?;
         self.inner.sync_data()
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.room()?;
         self.inner.write(offset, data)
     }

@@ -82,7 +82,7 @@ impl RedirectedBatch {
     pub(super) fn all(&self) -> impl Iterator<Item = RedirectedDatagram<'_>> {
         let slots = self
             .payloads
-            .chunks_exact(PAYLOAD_LEN)
+            .chunks(PAYLOAD_LEN)
             .zip(&self.names)
             .zip(&self.controls)
             .zip(&self.lengths);
@@ -109,7 +109,7 @@ impl RedirectedBatch {
         });
         // SAFETY: all fields of mmsghdr are integers or pointers, for which zero is valid.
         let mut headers: [libc::mmsghdr; SLOTS] = unsafe { std::mem::zeroed() };
-        for (index, payload) in self.payloads.chunks_exact_mut(PAYLOAD_LEN).enumerate() {
+        for (index, payload) in self.payloads.chunks_mut(PAYLOAD_LEN).enumerate() {
             parts[index].iov_base = payload.as_mut_ptr().cast();
             let message = &mut headers[index].msg_hdr;
             message.msg_name = self.names[index].as_mut_ptr().cast();

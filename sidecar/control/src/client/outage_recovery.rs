@@ -1,7 +1,6 @@
 //! Resumes connections immediately after a failover, or after an outage of all gateways.
 
 use causeway_transport::{Overlay, OverlayEndpoint};
-use std::convert::Infallible;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -21,7 +20,7 @@ pub(super) async fn run(endpoint: OverlayEndpoint, overlay: Overlay, token: Canc
     }
 }
 
-async fn after_outages(endpoint: &OverlayEndpoint, overlay: &Overlay) -> Infallible {
+async fn after_outages(endpoint: &OverlayEndpoint, overlay: &Overlay) -> ! {
     let mut any_alive = overlay.any_alive();
     // these waits cannot fail, because the overlay owns the sender
     let _ = any_alive.wait_for(|alive| *alive).await;
@@ -32,7 +31,7 @@ async fn after_outages(endpoint: &OverlayEndpoint, overlay: &Overlay) -> Infalli
     }
 }
 
-async fn after_failovers(endpoint: &OverlayEndpoint, overlay: &Overlay) -> Infallible {
+async fn after_failovers(endpoint: &OverlayEndpoint, overlay: &Overlay) -> ! {
     let mut failovers = overlay.failovers();
     let mut paid_until = Instant::now();
     loop {

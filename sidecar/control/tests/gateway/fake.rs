@@ -443,7 +443,7 @@ fn answers(
             let used = |uses: u64| uses.checked_sub(1);
             let mut joined = world.joined.lock().unwrap();
             if !joined.contains(&key) {
-                if world.uses.fetch_update(Ordering::Relaxed, Ordering::Relaxed, used).is_err() {
+                if world.uses.try_update(Ordering::Relaxed, Ordering::Relaxed, used).is_err() {
                     return refused(join.request, "token-used-up");
                 }
                 joined.push(key);

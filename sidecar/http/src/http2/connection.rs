@@ -126,7 +126,7 @@ impl Http2Connection {
             Http2ConnectionState::Closed | Http2ConnectionState::OtherProtocol => return None,
         };
         let more = |open| (open < allowed).then_some(open + 1);
-        self.shared.open.fetch_update(Relaxed, Relaxed, more).ok()?;
+        self.shared.open.try_update(Relaxed, Relaxed, more).ok()?;
         Some(Http2StreamPermit { connection: self.clone(), upload: Default::default() })
     }
 

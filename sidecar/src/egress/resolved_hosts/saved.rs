@@ -4,7 +4,6 @@ use super::{LIFETIME, ResolvedHosts};
 use causeway_runtime::clock::unix_now;
 use causeway_runtime::files::{read_limited, write_private};
 use parking_lot::Mutex;
-use std::convert::Infallible;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -82,8 +81,8 @@ impl ResolvedHosts {
     }
 
     /// Saves them as they change.
-    pub(crate) async fn keep_saved(&self) -> Infallible {
-        let Some(file) = &self.file else { return std::future::pending().await };
+    pub(crate) async fn keep_saved(&self) -> ! {
+        let Some(file) = &self.file else { std::future::pending().await };
         loop {
             file.is_outdated.notified().await;
             self.save().await;

@@ -3,7 +3,6 @@
 use crate::access_log::AccessLogEntry;
 use causeway_http::HalfCloseHandle;
 use parking_lot::Mutex;
-use std::convert::Infallible;
 use std::future::pending;
 use std::sync::OnceLock;
 use std::time::Instant;
@@ -31,7 +30,7 @@ impl HalfCloseForwarder {
     }
 
     /// Half-closes the application's connection once the client has `closed` its own.
-    pub(crate) async fn forward(&self, closed: impl Future) -> Infallible {
+    pub(crate) async fn forward(&self, closed: impl Future) -> ! {
         closed.await;
         self.closed_at.get_or_init(Instant::now);
         loop {

@@ -5,7 +5,6 @@ use causeway_control::{AddressWatch, ControlClient, ServiceSubscription};
 use causeway_model::{ClusterFacts, PortKey};
 use causeway_wire::addresses::{AddressAnswer, InstanceTarget};
 use causeway_wire::view::{EndpointView, Offer, ServiceView};
-use std::convert::Infallible;
 use std::sync::Arc;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
@@ -72,7 +71,7 @@ impl AddressRoute {
     }
 
     /// Follows the instance when its sidecar restarts, and reports a new owner of the address.
-    pub(super) async fn follow(&mut self, control: &ControlClient) -> Infallible {
+    pub(super) async fn follow(&mut self, control: &ControlClient) -> ! {
         while self.updates.changed().await.is_ok() {
             let Some(now) = self.updates.borrow_and_update().clone() else { continue };
             let mut is_same = now == self.answer;

@@ -23,7 +23,6 @@ use causeway_transport::read_frame;
 use causeway_wire::data::{DataMessage, FlowStart, MAX_STREAM_HEADER, StreamHeader};
 use causeway_wire::datagram::{Capsule, FLOW_PREFIX, FlowId};
 use causeway_wire::{CloseCode, CodecError, Message};
-use std::convert::Infallible;
 use std::future::pending;
 use std::pin::pin;
 use std::sync::atomic::AtomicU8;
@@ -254,7 +253,7 @@ impl StreamOpener for FlowOpener<'_> {
             let written = async {
                 // a peer that stopped reading still sends a reply with the reason
                 writer.run(send, &flow.outbox).await;
-                pending::<Infallible>().await
+                pending::<!>().await
             };
             let mut reply = pin!(read_frame::<DataMessage>(recv, MAX_STREAM_HEADER));
             tokio::select! {

@@ -9,7 +9,6 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use parking_lot::Mutex;
-use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -57,9 +56,8 @@ impl Recorder {
             self.0.lock().extend(String::from_utf8_lossy(&bytes).lines().last().map(String::from));
             return tcp.write_all(&bytes).await;
         }
-        let service = service_fn(move |request| {
-            std::future::ready(Ok::<_, Infallible>(self.respond(request)))
-        });
+        let service =
+            service_fn(move |request| std::future::ready(Ok::<_, !>(self.respond(request))));
         let builder = auto::Builder::new(TokioExecutor::new());
         builder
             .serve_connection_with_upgrades(TokioIo::new(tcp), service)

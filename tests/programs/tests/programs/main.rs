@@ -2,13 +2,6 @@
 //! name, and find it by DNS. Capture is set up as in docs/capture-and-dns.md. It needs
 //! root, `ip` and `nft`; a program that is missing is skipped by its name.
 
-#![expect(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    reason = "a test that cannot go on should say where"
-)]
-
 mod accounts;
 mod calls;
 mod capture;

@@ -141,7 +141,7 @@ fn put(header: &mut [u8], at: usize, value: usize) {
 
 /// The sum of 16-bit words (RFC 1071).
 fn sum(bytes: &[u8]) -> usize {
-    bytes.chunks_exact(2).map(|word| usize::from(u16::from_be_bytes([word[0], word[1]]))).sum()
+    bytes.as_chunks().0.iter().map(|word| usize::from(u16::from_be_bytes(*word))).sum()
 }
 
 fn fold(sum: usize) -> usize {

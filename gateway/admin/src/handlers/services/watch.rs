@@ -28,7 +28,6 @@ use causeway_model::ServiceName;
 use futures_util::stream;
 use sent::SentServices;
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::pin::Pin;
 use std::time::Duration;
@@ -51,7 +50,7 @@ pub(super) fn stream(
     let lines =
         stream::unfold(ServiceWatcher::new(state, filter, resume), |mut watcher| async move {
             let lines = watcher.next().await?;
-            Some((Ok::<Bytes, Infallible>(lines), watcher))
+            Some((Ok::<Bytes, !>(lines), watcher))
         });
     let headers = [(CONTENT_TYPE, WATCH_CONTENT_TYPE), (CACHE_CONTROL, "no-store")];
     (headers, Body::from_stream(lines)).into_response()

@@ -3,7 +3,6 @@
 use super::LivenessCheck;
 use crate::{GatewayState, StateChange};
 use causeway_model::WorkloadId;
-use std::convert::Infallible;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::{Duration, Instant};
@@ -18,7 +17,7 @@ const MAX_CHECKS: usize = 128;
 const REFUSAL_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Observes each workload when that is due, and announces deaths.
-pub(in crate::state) async fn check_continuously(state: GatewayState) -> Infallible {
+pub(in crate::state) async fn check_continuously(state: GatewayState) -> ! {
     let workloads = &state.workloads;
     let mut checks = JoinSet::new();
     loop {

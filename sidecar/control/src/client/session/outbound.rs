@@ -147,7 +147,7 @@ impl SessionWriter {
         }
     }
 
-    async fn send_updates(&mut self) -> Result<std::convert::Infallible, FrameError> {
+    async fn send_updates(&mut self) -> Result<!, FrameError> {
         if let Some(instance) = self.shared.workload.instance.clone()
             && self.supports_assignments
         {

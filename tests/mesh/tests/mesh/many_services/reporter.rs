@@ -120,7 +120,7 @@ async fn probe(ip: IpAddr, gateway: SocketAddr, cluster: ClusterId, attached: At
     let socket = UdpSocket::bind((ip, 0)).await.unwrap();
     let mut cookie = [0; 16];
     let mut bytes = [0; PROBE_LEN];
-    for seq in 1.. {
+    for seq in 1..=u64::MAX {
         let probe = Probe {
             scope: ProbeScope::Workload,
             epoch_bits: attached.probe_key.epoch.low_bits(),

@@ -75,7 +75,9 @@ impl<'a> ManifestParser<'a> {
     fn documents(mut self) -> Result<Vec<YamlNode>, YamlSyntaxError> {
         let mut documents = Vec::new();
         while let Some(start) = self.next()? {
-            if matches!(start, Event::DocumentStart(false, _)) && !documents.is_empty() {
+            if matches!(start, Event::DocumentStart { explicit: false, .. })
+                && !documents.is_empty()
+            {
                 return Err(self.error("kubectl ignores what follows `...`: replace it with `---`"));
             }
             while let Some(event) = self.next()? {
@@ -98,10 +100,12 @@ impl<'a> ManifestParser<'a> {
             })?;
             self.span = span;
             match event {
-                Event::DocumentEnd | Event::SequenceEnd | Event::MappingEnd => break,
-                Event::DocumentStart(..) => return Ok(Some(event)),
+                Event::DocumentEnd { .. }
+                | Event::SequenceEnd { .. }
+                | Event::MappingEnd { .. } => break,
+                Event::DocumentStart { .. } => return Ok(Some(event)),
                 // kubectl ends the name there.
-                Event::Anchor(_, name) if name.contains([':', '?']) => {
+                Event::Anchor { name, .. } if name.contains([':', '?']) => {
                     let line = self.lines_before + span.start.line() as u64;
                     return Err(YamlSyntaxError::at(line, "remove : and ? from the anchor's name"));
                 }
@@ -137,17 +141,17 @@ impl<'a> ManifestParser<'a> {
         let anchor = event.anchor_id();
         let alias = event.alias_id();
         let content = match event {
-            Event::Scalar(text, style, _, tag) => {
-                YamlContent::Scalar(self.scalar(&text, style, tag.as_deref())?)
+            Event::Scalar { value, style, tag, .. } => {
+                YamlContent::Scalar(self.scalar(&value, style, tag.as_deref())?)
             }
-            Event::SequenceStart(style, ..) => {
+            Event::SequenceStart { style, .. } => {
                 let mut items = Vec::new();
                 while let Some(event) = self.next_in(style)? {
                     items.push(self.value(event, depth + 1)?);
                 }
                 YamlContent::List(items)
             }
-            Event::MappingStart(style, ..) => self.mapping(style, depth + 1)?,
+            Event::MappingStart { style, .. } => self.mapping(style, depth + 1)?,
             _ => match alias.and_then(|alias| self.anchors.get(&alias)) {
                 Some(node) => node.content.clone(),
                 None => return Err(self.error("an alias cannot be part of its own anchor")),
@@ -165,10 +169,12 @@ impl<'a> ManifestParser<'a> {
     fn next_in(&mut self, style: StructureStyle) -> Result<Option<Event<'a>>, YamlSyntaxError> {
         let event = self.next()?;
         if style == StructureStyle::Flow
-            && let Some(Event::Scalar(text, ScalarStyle::Plain, anchor, tag)) = &event
+            && let Some(event) = &event
+            && let Some((text, ScalarStyle::Plain { .. })) = event.scalar()
             && let Some(rest) = self.span.end.byte_offset().and_then(|end| self.text.get(end..))
             && (text.starts_with('?')
-                || (text.starts_with(':') && (*anchor != 0 || tag.is_some()))
+                || (text.starts_with(':')
+                    && (event.anchor_id().is_some() || event.tag().is_some()))
                 || matches!(rest.get(..2), Some(":," | ":]" | ":}")))
         {
             return Err(self
@@ -188,7 +194,7 @@ impl<'a> ManifestParser<'a> {
             Some(name) => scalar::tagged(&name, text).ok_or_else(|| {
                 self.error(format!("the value is not a valid !!{name}: correct or remove the tag"))
             }),
-            None if style == ScalarStyle::Plain => scalar::plain(text)
+            None if matches!(style, ScalarStyle::Plain { .. }) => scalar::plain(text)
                 .ok_or_else(|| self.error(format!("{text} is not a finite number: quote it"))),
             None => Ok(text.into()),
         }
@@ -228,7 +234,7 @@ impl<'a> ManifestParser<'a> {
     }
 
     fn key(&mut self, event: Event<'_>, depth: usize) -> Result<String, YamlSyntaxError> {
-        if let Some((text, ScalarStyle::Plain)) = event.scalar()
+        if let Some((text, ScalarStyle::Plain { .. })) = event.scalar()
             && let Some(space) = text.chars().next().and_then(space_name)
         {
             return Err(self.error(format!("a key starts with a {space}: use a plain space")));
@@ -243,7 +249,7 @@ impl<'a> ManifestParser<'a> {
 
 fn is_merge_key(event: &Event<'_>) -> bool {
     let Some(("<<", style)) = event.scalar() else { return false };
-    event.tag().map_or(style == ScalarStyle::Plain, |tag| {
+    event.tag().map_or(matches!(style, ScalarStyle::Plain { .. }), |tag| {
         tag.suffix_in_namespace(STANDARD_TAGS).is_some_and(|name| name == "merge")
     })
 }
