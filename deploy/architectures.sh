@@ -40,9 +40,10 @@ gnu() { # ARCH: prints its GNU triple
 
 # Selects a C compiler and linker with the headers and libraries of $oldest_glibc.
 use_portable_compiler() { # ARCH RUST-TRIPLE
-    local platform=linux-64 bin tools
-    [ "$1" = amd64 ] || platform=linux-aarch64
-    bin=$(deploy/tools "gcc-$1" "gcc_impl_$platform=14" "sysroot_$platform=$oldest_glibc")
+    local platform=linux-64 gcc=16 bin tools
+    # The latest releases that can be installed for each platform.
+    [ "$1" = amd64 ] || platform=linux-aarch64 gcc=15
+    bin=$(deploy/tools "gcc-$1" "gcc_impl_$platform=$gcc" "sysroot_$platform=$oldest_glibc")
     tools=$bin/${2/unknown/conda}
     # This compiler would add its own directory to the library search path of every binary.
     find "$bin/../lib/gcc" -name '*specs' -exec sed -i 's/%{!static:-rpath [^}]*}//' {} +

@@ -13,11 +13,13 @@ can_train() {
         missing+=(llvm-profdata)
     if [ "$(id -u)" -eq 0 ] && command -v apt-get >/dev/null; then
         # RUNLEVEL=1 keeps nginx from starting
-        RUNLEVEL=1 install_packages nginx-light nghttp2-client openssl python3 >&2
+        RUNLEVEL=1 install_packages nginx-light nghttp2-client openssl >&2
     fi
-    for program in nginx h2load openssl python3; do
+    for program in nginx h2load openssl; do
         PATH=$PATH:/usr/sbin command -v "$program" >/dev/null || missing+=("$program")
     done
+    python3 -c 'import sys; sys.exit(sys.version_info < (3, 15))' 2>/dev/null ||
+        missing+=(python3.15)
     [ ${#missing[@]} -gt 0 ] || return 0
     echo "profile-guided optimization needs these programs: ${missing[*]}" >&2
     return 1

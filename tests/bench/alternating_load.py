@@ -34,7 +34,7 @@ def _cpu(setup: Path) -> float:
     return sum(setup.cpu().values())
 
 
-def _start_paused(stack: ExitStack, setup: Path, seconds: int) -> "subprocess.Popen[str]":
+def _start_paused(stack: ExitStack, setup: Path, seconds: int) -> subprocess.Popen[str]:
     client = subprocess.Popen(
         load.wrk_command(setup.web, CONNECTIONS, seconds, []),
         stdout=subprocess.PIPE,

@@ -161,4 +161,4 @@ class Grpc:
 
 
 Connection = Http1 | Grpc
-PROTOCOLS: dict[str, type[Http1] | type[Grpc]] = {"http": Http1, "grpc": Grpc}
+PROTOCOLS: dict[str, type[Http1 | Grpc]] = {"http": Http1, "grpc": Grpc}

@@ -30,7 +30,7 @@ class Group:
             self._write("cpu.cfs_period_us", str(period_us))
             self._write("cpu.cfs_quota_us", str(quota_us))
 
-    def for_thread(self, thread: str) -> "Group":
+    def for_thread(self, thread: str) -> Group:
         """Moves one of this group's threads into its own group."""
         child = Group(self.directory / thread)
         child.directory.mkdir()

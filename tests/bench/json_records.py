@@ -3,7 +3,7 @@
 import json
 import random
 import uuid
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 
 NAMES = ("ana", "ben", "chen", "dara", "emil", "fatima", "goran", "hana", "ivan", "julia", "kofi")
 CITIES = ("Austin", "Boston", "Chicago", "Denver", "Miami", "Phoenix", "Portland", "Seattle")
@@ -14,7 +14,7 @@ PRODUCTS = ("backpack", "cable", "chair", "desk lamp", "jacket", "kettle", "keyb
 def generate(size: int, seed: int) -> bytes:
     """At least `size` bytes."""
     source, data = random.Random(seed), bytearray()
-    created = datetime(2026, 1, 1, tzinfo=timezone.utc)
+    created = datetime(2026, 1, 1, tzinfo=UTC)
     while len(data) < size:
         created += timedelta(seconds=source.expovariate(1))
         data += json.dumps(_order(source, created), separators=(",", ":")).encode() + b"\n"

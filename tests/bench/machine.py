@@ -6,7 +6,7 @@ import shutil
 import subprocess
 import sys
 import time
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from pathlib import Path
 
 from processes import BenchError
@@ -91,7 +91,7 @@ def describe(arguments, versions):
     """Describes the conditions of the run, for interpreting the results."""
     busy = _busy_share()
     facts = {
-        "date": datetime.now(timezone.utc).strftime("%Y-%m-%d %H:%M UTC"),
+        "date": datetime.now(UTC).strftime("%Y-%m-%d %H:%M UTC"),
         "machine": (
             f"{_cpu_model()}, {os.cpu_count()} cores, {_memory_gib():.0f} GiB, "
             f"Linux {platform.release()}"

@@ -25,7 +25,7 @@ class Failure(NamedTuple):
     ended: float
     cause: str
 
-    def overlaps(self, other: "Failure") -> bool:
+    def overlaps(self, other: Failure) -> bool:
         return self.began <= other.ended and other.began <= self.ended
 
 
@@ -47,7 +47,7 @@ class Client:
         self._stopped.set()
         self._thread.join()
 
-    def lost(self, control: "Client") -> list[Failure]:
+    def lost(self, control: Client) -> list[Failure]:
         """The failures during which the control had none."""
         return [
             failure

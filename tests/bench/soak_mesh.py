@@ -41,7 +41,7 @@ class SoakMesh(mesh.Mesh):
         # These are never restarted, so their usage shows a leak.
         self.permanent = [gateway_name(cluster, 1) for cluster in GATEWAYS]
 
-    def up(self) -> "SoakMesh":
+    def up(self) -> SoakMesh:
         require_free((cluster.gateway, mesh.ADMIN_PORT) for cluster in GATEWAYS)
         for cluster, count in GATEWAYS.items():
             for number in range(1, count + 1):

@@ -21,7 +21,7 @@ class Usage(NamedTuple):
     anonymous: float
     descriptors: float
 
-    def exceeds(self, earlier: "Usage") -> bool:
+    def exceeds(self, earlier: Usage) -> bool:
         allowed = earlier.anonymous * (1 + MEMORY_SHARE) + MEMORY_KIB
         return self.anonymous > allowed or self.descriptors > earlier.descriptors + DESCRIPTORS
 

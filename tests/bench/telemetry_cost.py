@@ -12,7 +12,6 @@ from dataclasses import dataclass
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from statistics import median
-from typing import Optional
 
 import backends
 from alternating_load import cpu_per_request
@@ -55,7 +54,7 @@ class TelemetrySetup:
 
     binary: Path
     workdir: Path
-    receiver: Optional[Receiver]  # noqa: UP045 (Python 3.9)
+    receiver: Receiver | None
 
     def __post_init__(self) -> None:
         # Setups must not share the binary's pages, and how these got into the page cache changes
@@ -125,7 +124,7 @@ class ServiceRing(Mesh):
 
     clusters = (IAD,)
 
-    def up(self) -> "ServiceRing":
+    def up(self) -> ServiceRing:
         self.start_clusters()
         for number in range(SIDECARS):
             service = f"web{number}.bench:80/http"

@@ -69,7 +69,7 @@ def wait_for_data(what: str, queries: list[str]) -> None:
 
 
 @contextmanager
-def running(command: list[str], home: Path) -> Iterator["subprocess.Popen[bytes]"]:
+def running(command: list[str], home: Path) -> Iterator[subprocess.Popen[bytes]]:
     """Runs a process, and prints the end of its log if the test fails."""
     log = home / f"{Path(command[0]).name}.log"
     environment = {**os.environ, "HOME": str(home), "TMPDIR": str(home)}

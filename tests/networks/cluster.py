@@ -103,7 +103,7 @@ class Cluster:
             --http 127.0.0.1:{traffic.MESH_PORT}=app-{peer}.test:80""",
         )
 
-    def accept(self, inviter: "Cluster", transit: bool = False) -> None:
+    def accept(self, inviter: Cluster, transit: bool = False) -> None:
         self.command("link accept -", inviter.command("link invite"))
         for here, there in [(self, inviter), (inviter, self)] if transit else []:
             here.command(f"link set {there.name} --transit on")

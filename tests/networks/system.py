@@ -7,9 +7,7 @@ import subprocess
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import TypeVar
 
-T = TypeVar("T")
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
@@ -22,7 +20,7 @@ def expect(condition: object, problem: str) -> None:
         raise Failure(problem)
 
 
-def wait_for(what: str, check: Callable[[], T], seconds: float = 30) -> T:
+def wait_for[T](what: str, check: Callable[[], T], seconds: float = 30) -> T:
     """Calls `check` until it raises no error."""
     deadline, pause = time.monotonic() + seconds, 0.2
     while True:

@@ -4,9 +4,11 @@ runs:
   using: composite
   steps:
     - uses: actions/setup-node@v4
-      with: { node-version: 22 }
+      with: { node-version: 26 }
+    - uses: actions/setup-python@v5
+      with: { python-version-file: .python-version }
     - uses: actions/setup-go@v5
-      with: { go-version: stable, cache: false }
+      with: { go-version: "1.27", cache: false }
     - uses: mamba-org/setup-micromamba@v2
       with: { init-shell: none }
     - shell: bash

@@ -1,3 +1,3 @@
 module causeway.mesh/tests/kubernetes/echo
 
-go 1.26
+go 1.27

@@ -38,11 +38,11 @@ class Release:
     values: tuple[str, ...] = ()
 
     @staticmethod
-    def current() -> "Release":
+    def current() -> Release:
         return Release(ROOT, Path(os.environ["CAUSEWAY_PROGRAMS"]).resolve(), (MESH_CONFIG,))
 
     @staticmethod
-    def previous(commit: str) -> "Release":
+    def previous(commit: str) -> Release:
         sources, archive = WORK / commit, WORK / f"{commit}.tar"
         sources.mkdir(exist_ok=True)
         run("git", "-C", ROOT, "archive", "-o", archive, commit, CHART, "docs/kubernetes.md")

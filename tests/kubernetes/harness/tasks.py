@@ -5,12 +5,9 @@ import time
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import TypeVar
 
 from .api import ApiError
 
-T = TypeVar("T")
-R = TypeVar("R")
 POLL_SECONDS = 0.5
 
 
@@ -26,12 +23,12 @@ def run(*command: str | Path, stdin: str = "", check: bool = True) -> str:
     return done.stdout if check else done.stdout + done.stderr
 
 
-def concurrently(function: Callable[[T], R], items: Iterable[T], limit: int = 128) -> list[R]:
+def concurrently[T, R](function: Callable[[T], R], items: Iterable[T], limit: int = 128) -> list[R]:
     with ThreadPoolExecutor(limit) as pool:
         return list(pool.map(function, items))
 
 
-def wait_for(what: str, condition: Callable[[], T | None], seconds: float = 120) -> T:
+def wait_for[T](what: str, condition: Callable[[], T | None], seconds: float = 120) -> T:
     """Returns the first true result of `condition`. An unavailable server counts as false."""
     deadline = time.monotonic() + seconds
     while True:
@@ -46,7 +43,7 @@ def wait_for(what: str, condition: Callable[[], T | None], seconds: float = 120)
         time.sleep(POLL_SECONDS)
 
 
-def converge(observe: Callable[[], T], expected: T, seconds: float) -> T:
+def converge[T](observe: Callable[[], T], expected: T, seconds: float) -> T:
     """Observes until the result is the expected one or the time is over; returns the last one."""
     deadline = time.monotonic() + seconds
     while True:

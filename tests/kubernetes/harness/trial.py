@@ -6,7 +6,6 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack, suppress
 from datetime import UTC, datetime
-from typing import TypeVar
 
 from .api import Object
 from .cluster import NODES, WORK, Host, api, kubectl
@@ -16,7 +15,6 @@ from .release import Release
 from .tasks import StepFailed, converge, wait_for
 from .workload import Call, Workload
 
-T = TypeVar("T")
 # The label of all namespaces of tests.
 LABEL = "causeway-test"
 # The time that a change may take to reach kube-proxy and the sidecars on a busy machine.
@@ -33,7 +31,7 @@ class Trial:
         shutil.rmtree(self.reports, ignore_errors=True)
         self.reports.mkdir(parents=True)
 
-    def select(self, cases: dict[str, T]) -> dict[str, T]:
+    def select[T](self, cases: dict[str, T]) -> dict[str, T]:
         """The cases that the command line names, or all."""
         if unknown := set(self.cases) - set(cases):
             raise StepFailed(f"unknown cases {unknown}, expected some of: {' '.join(cases)}")
@@ -71,7 +69,7 @@ class Trial:
         self.failed = True
         self.note(f"FAILED {text}")
 
-    def equal(self, what: str, seen: T, expected: T) -> None:
+    def equal[T](self, what: str, seen: T, expected: T) -> None:
         """Records a result. The test continues after a failure, to report all of them."""
         if seen == expected:
             self.record(f"ok {what}: {seen}")

@@ -81,7 +81,7 @@ func call(kind, url string) error {
 		ExpectContinueTimeout: time.Second,
 	}
 	client := http.Client{Transport: transport}
-	for round := 0; round < 3; round++ {
+	for round := range 3 {
 		if round > 0 && kind == "post" {
 			break
 		}
