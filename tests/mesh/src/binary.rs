@@ -19,7 +19,7 @@ const SOURCES: [&str; 9] = [
     "Cargo.lock",
 ];
 
-/// The `causeway` binary: `$CAUSEWAY_BIN`, else the one beside this test's own executable, which is
+/// The `causeway` binary: `$CAUSEWAY_BIN`, else the one of this test's own profile, which is
 /// built first if it is missing or older than a source.
 pub fn binary() -> &'static Path {
     static BINARY: OnceLock<PathBuf> = OnceLock::new();
@@ -42,9 +42,9 @@ fn named(path: PathBuf) -> PathBuf {
 
 fn built() -> PathBuf {
     let own = std::env::current_exe().expect("the path of this executable");
-    // TARGET/PROFILE/deps/mesh-HASH
-    let profile =
-        own.parent().and_then(Path::parent).expect("a test executable lies in PROFILE/deps");
+    // TARGET/PROFILE/build/PACKAGE/HASH/out/mesh-HASH
+    let build_directory = own.ancestors().find(|directory| directory.ends_with("build"));
+    let profile = build_directory.and_then(Path::parent).expect("a test is in PROFILE/build");
     let binary = profile.join(format!("causeway{}", std::env::consts::EXE_SUFFIX));
     // Several test executables may get here at once. The lock lets only one build.
     let lock = File::create(profile.join(".causeway-test-build"))

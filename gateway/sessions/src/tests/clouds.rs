@@ -4,7 +4,7 @@
 use causeway_identity::certificate_pem;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose,
-    PKCS_RSA_SHA256, PublicKeyData, RsaKeySize, SigningKey,
+    PKCS_ECDSA_P256_SHA256, PKCS_RSA_SHA256, PublicKeyData, RsaKeySize, SigningKey,
 };
 use serde_json::{Value, json};
 use std::time::{Duration, SystemTime};
@@ -51,7 +51,8 @@ impl Oci {
     pub(crate) fn new() -> Self {
         let root = authority("root");
         let root_key = KeyPair::generate().unwrap();
-        let key = KeyPair::generate().unwrap();
+        // `certificate` names this algorithm.
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).unwrap();
         let intermediate = authority(INTERMEDIATE)
             .signed_by(&key, &Issuer::from_params(&root, &root_key))
             .unwrap();
