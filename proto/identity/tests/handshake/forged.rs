@@ -28,7 +28,7 @@ fn forge(
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
     edit(&mut params);
-    let key = rcgen::KeyPair::generate().unwrap();
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     (params.signed_by(&key, &issuer).unwrap().into(), key)
 }
 

@@ -44,7 +44,8 @@ pub(super) fn redirect(
     };
     let location = format!("{scheme}://{host}{port}{}", with_query(path, &parts.uri));
     let status = StatusCode::from_u16(to.status_code.into());
-    match (status, HeaderValue::from_str(&location)) {
+    // As bytes, because clients also send targets that are not ASCII.
+    match (status, HeaderValue::from_bytes(location.as_bytes())) {
         (Ok(status), Ok(location)) if !host.is_empty() => Ok(RedirectResponse { status, location }),
         _ => Err(RewriteError::Invalid(location)),
     }

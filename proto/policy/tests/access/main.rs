@@ -54,7 +54,7 @@ impl Ask {
     }
 
     fn with_header(mut self, name: &'static str, value: &'static str) -> Self {
-        self.headers.append(name, value.parse().unwrap());
+        self.headers.append(name, value.as_bytes().try_into().unwrap());
         self
     }
 

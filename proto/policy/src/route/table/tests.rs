@@ -365,6 +365,14 @@ fn redirects_have_the_expected_location_and_status() {
 }
 
 #[test]
+fn a_redirect_keeps_a_target_that_is_not_ascii() {
+    let rule = json!([{ "filters": [{ "requestRedirect": { "scheme": "https" } }] }]);
+    let parts = request("GET /caf\u{e9}?q=\u{e4}", &[("host", "a.b")]);
+    let redirect = routes(&rule).match_request(&parts).unwrap().redirect(&parts).unwrap().unwrap();
+    assert_eq!(redirect.location.as_bytes(), "https://a.b/caf\u{e9}?q=\u{e4}".as_bytes());
+}
+
+#[test]
 fn faults_are_injected_into_a_share_of_matching_requests() {
     let fault = json!({
         "delay": { "percent": 50, "duration": "2s" }, "abort": { "percent": 10, "statusCode": 503 },
