@@ -8,6 +8,7 @@ mod prune;
 mod send;
 mod whitespace;
 mod yaml_tree;
+mod yaml_types;
 
 pub(super) use files::FileArgs;
 pub(super) use manifests::write_manifests;

@@ -1,6 +1,7 @@
 //! A YAML document tree with line numbers.
 
 use super::whitespace::{find_unusual_space, has_block_scalars};
+use super::yaml_types::with_standard_tags;
 use serde::de::{Error, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Number, Value};
@@ -55,7 +56,8 @@ impl YamlSyntaxError {
 
 /// Parses the documents in `text`. Each item of a top-level list counts as a document.
 pub(super) fn read(text: &str) -> Result<Vec<YamlNode>, YamlSyntaxError> {
-    let read: Result<Vec<YamlNode>, _> = serde_saphyr::from_multiple_with_options(text, options());
+    let read: Result<Vec<YamlNode>, _> =
+        serde_saphyr::from_multiple_with_options(&with_standard_tags(text), options());
     if (read.is_err() || !has_block_scalars(text))
         && let Some((line, cause)) = find_unusual_space(text)
     {
