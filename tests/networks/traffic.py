@@ -14,6 +14,8 @@ SERVER_PORT, MESH_PORT = 9000, 8000
 SIDECAR = ("127.0.0.1", MESH_PORT)
 BLOCK = random.Random(0).randbytes(4093)
 ENDLESS = 10**9
+# Not all builds of Python have this constant.
+TCP_NOTSENT_LOWAT = 25
 
 
 def serve(host: str) -> None:
@@ -22,7 +24,7 @@ def serve(host: str) -> None:
     listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     listener.bind(("", SERVER_PORT))
     # TCP's memory is shared with the whole machine
-    listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, 128 << 10)
+    listener.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, 128 << 10)
     listener.listen(1024)
 
     def answer(connection: socket.socket) -> None:
