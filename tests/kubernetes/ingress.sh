@@ -77,10 +77,10 @@ ingress() {
 
 # Measures an ingress with 5,000 routes.
 ingress_scale() {
-    local address pid
+    local address namespace pid
     enter_directory ingress-scale
     create_gateway
-    iad create namespace routes >>"$log"
+    for namespace in routes-{0,1}; do iad create namespace "$namespace" >>"$log"; done
     iad -n shop patch gateway public --type=json -p '[{ "op": "replace", "value": "All",
         "path": "/spec/listeners/0/allowedRoutes/namespaces/from" }]' >>"$log"
     on_node "$here/routes.py" "$KUBECONFIG" "$address" routes 5000
@@ -89,7 +89,7 @@ ingress_scale() {
             "/proc/$pid/smaps_rollup"
     done
     iad delete -f gateway.yaml >>"$log"
-    iad delete namespace routes --timeout=400s >>"$log"
+    iad delete namespace routes-{0,1} --timeout=400s >>"$log"
 }
 
 # Starts a pod that responds with its name.

@@ -65,12 +65,12 @@ class Routes:
                 sys.exit(f"the route {name} has no effect after 60 s; its status: {status}")
         return (time.monotonic() - began) * 1000
 
-    def fill(self, count: int) -> None:
+    def fill(self, numbers: range) -> None:
         source = {"group": API.split("/")[0], "kind": "HTTPRoute", "namespace": self.namespace}
         target = {"group": "multicluster.x-k8s.io", "kind": "ServiceImport"}
-        self.apply("ReferenceGrant", "routes", {"from": [source], "to": [target]}, "shop")
-        concurrently(lambda n: self.set(f"r{n:05}", f"/r{n}", "old"), range(count), 4)
-        last = self.path("HTTPRoute", f"r{count - 1:05}")
+        self.apply("ReferenceGrant", self.namespace, {"from": [source], "to": [target]}, "shop")
+        concurrently(lambda n: self.set(f"r{n:05}", f"/r{n}", "old"), numbers, 4)
+        last = self.path("HTTPRoute", f"r{numbers[-1]:05}")
         wait_for("all routes have a status", lambda: self.api.call("GET", last).get("status"), 600)
 
 
@@ -80,8 +80,10 @@ def main() -> None:
         routes = Routes(kubeconfig, address, "shop")
         times = [routes.timed("orders", "/", str(n)) for n in range(int(count))]
     else:
-        routes = Routes(kubeconfig, address, "routes")
-        routes.fill(int(count))
+        # They would exceed the quota of one namespace.
+        for half in range(2):
+            routes = Routes(kubeconfig, address, f"routes-{half}")
+            routes.fill(range(half, int(count), 2))
         times = [routes.timed(f"new{n}", f"/new{n}", "new") for n in range(21)]
     median, most = statistics.median(times), max(times)
     print(f"    {count} {what}: live after {median:.0f} ms (median), {most:.0f} ms at most")
