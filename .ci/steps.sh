@@ -24,10 +24,11 @@ or_skip() { # REASON COMMAND...
 
 skips() { grep -ao '\bSKIPPED[: ].*' "$results/$1.log" | sort -u; } # NAME
 
-# The end of a step's log, then the lines that name what failed.
+# The end of a step's log, then the lines that name what failed. A panic gets its message.
 failures() { # NAME
     tail -n 6 "$results/$1.log"
-    head -n -6 "$results/$1.log" | grep -aE -m 10 'FAILED|panicked at' || true
+    head -n -6 "$results/$1.log" | sed '/panicked at .*:$/ { N; N; s/\n/ /g; }' |
+        grep -aE -m 10 'FAILED|panicked at' | cut -c 1-600 || true
 }
 
 unexpected_skips() { # NAME
