@@ -1,6 +1,6 @@
 //! Neither a gateway's packets nor its memory contain application plaintext.
 
-use causeway_test_mesh::{Mesh, SOON, Service, skip, wait_until};
+use causeway_test_mesh::{Mesh, SOON, Service, skip, uninterrupted, wait_until};
 use rand::RngExt;
 use socket2::{Domain, Protocol, Socket, Type};
 use std::fs::File;
@@ -96,7 +96,7 @@ fn capture(
     Ok(std::thread::spawn(move || {
         let mut packet = vec![0; 1 << 16];
         while !stop.load(Ordering::Relaxed) {
-            let Ok(len) = socket.read(&mut packet) else { continue };
+            let Ok(len) = uninterrupted(|| socket.read(&mut packet)) else { continue };
             let Some((kind, addresses, payload)) = parse(&packet[..len]) else { continue };
             let of_gateway = addresses.iter().any(|addr| ports.contains(addr));
             let found = u64::from(finder.is_in(payload));

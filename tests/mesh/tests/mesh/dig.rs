@@ -2,7 +2,7 @@
 
 use crate::upstream_resolver::{self, Upstream};
 use causeway_test_mesh::{
-    Cluster, Mesh, SOON, Service, Sidecar, loopback, skip, wait_until, within,
+    Cluster, Mesh, SOON, Service, Sidecar, loopback, skip, uninterrupted, wait_until, within,
 };
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::process::Command;
@@ -151,7 +151,7 @@ impl World {
         socket.set_read_timeout(Some(SOON)).unwrap();
         socket.send_to(packet, self.server).unwrap();
         let mut answer = [0; 512];
-        let (len, _) = socket.recv_from(&mut answer).unwrap();
+        let (len, _) = uninterrupted(|| socket.recv_from(&mut answer)).unwrap();
         assert!(
             len >= 12 && answer[..2] == packet[..2] && answer[2] & 0x80 != 0,
             "{:?}",

@@ -1,7 +1,7 @@
 //! The memory of a sidecar under a flood of DNS queries.
 
 use crate::upstream_resolver::Upstream;
-use causeway_test_mesh::{Mesh, SOON, loopback};
+use causeway_test_mesh::{Mesh, SOON, loopback, uninterrupted};
 use hickory_proto::op::{Message, MessageType, OpCode, Query};
 use hickory_proto::rr::{Name, RecordType};
 use std::net::{SocketAddr, UdpSocket};
@@ -31,7 +31,7 @@ fn a_flood_of_new_names_costs_less_than_twice_the_cache() {
         }
         for _ in 0..WINDOW {
             let mut packet = [0; 512];
-            let length = socket.recv(&mut packet).unwrap();
+            let length = uninterrupted(|| socket.recv(&mut packet)).unwrap();
             assert_eq!(Message::from_vec(&packet[..length]).unwrap().answers.len(), 1);
         }
     };

@@ -2,8 +2,8 @@
 
 use crate::upstream_resolver::Upstream;
 use causeway_test_mesh::{
-    Gateway, Mesh, SOON, Service, Sidecar, SidecarBuilder, is_measured, loopback, wait_for,
-    wait_until,
+    Gateway, Mesh, SOON, Service, Sidecar, SidecarBuilder, is_measured, loopback, uninterrupted,
+    wait_for, wait_until,
 };
 use hickory_proto::op::{Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::{Name, RData, RecordType};
@@ -81,7 +81,7 @@ fn ask(
     question.add_query(Query::query(Name::from_ascii(name).unwrap(), kind));
     socket.send(&question.to_vec().unwrap())?;
     let mut packet = [0; 1500];
-    let len = socket.recv(&mut packet)?;
+    let len = uninterrupted(|| socket.recv(&mut packet))?;
     let answer = Message::from_vec(&packet[..len]).unwrap();
     let address = |data: &RData| match data {
         RData::A(a) => Some(IpAddr::from(a.0)),

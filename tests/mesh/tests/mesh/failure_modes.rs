@@ -12,7 +12,7 @@
 //! | malformed or malicious packets | `malformed_input` |
 
 use crate::dns_names::DnsSidecar;
-use causeway_test_mesh::{Mesh, SOON, Service, get, wait_until, within};
+use causeway_test_mesh::{Mesh, SOON, Service, get, uninterrupted, wait_until, within};
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
@@ -99,7 +99,7 @@ fn without_gateways_local_traffic_continues_and_remote_traffic_waits() {
     );
     assert_eq!(["far.shop.mesh.", "near.shop.mesh."].map(|name| asked.vip(name)), known);
     far.0.set_nonblocking(true).unwrap();
-    let pending = far.0.read(&mut [0]).map_err(|error| error.kind());
+    let pending = uninterrupted(|| far.0.read(&mut [0])).map_err(|error| error.kind());
     assert_eq!(pending, Err(ErrorKind::WouldBlock), "it waits: there is no way, and nothing broke");
     far.0.set_nonblocking(false).unwrap();
 
@@ -142,7 +142,7 @@ fn killed_sidecar_has_its_streams_reset_and_leaves_discovery() {
     let waiting = talks.each_mut().map(|talk| {
         let mut stream = talk.0.try_clone().unwrap();
         std::thread::spawn(move || {
-            let ended = stream.read(&mut [0]).map_err(|error| error.kind());
+            let ended = uninterrupted(|| stream.read(&mut [0])).map_err(|error| error.kind());
             (ended, began.elapsed())
         })
     });

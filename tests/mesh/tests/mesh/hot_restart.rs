@@ -1,7 +1,7 @@
 //! Hot restart: a new sidecar process takes over the listeners without a failed connection.
 
 use crate::traffic::{ConnectionLoad, echo, echoes, echoing, ended};
-use causeway_test_mesh::{Mesh, SOON, Service, wait_until};
+use causeway_test_mesh::{Mesh, SOON, Service, uninterrupted, wait_until};
 use std::net::{TcpListener, UdpSocket};
 use std::time::Duration;
 
@@ -60,9 +60,9 @@ fn udp_flows_keep_their_source_port_across_handovers() {
     let exchange = |client: &UdpSocket, size| {
         let mut buffer = vec![0; 1 << 16];
         client.send_to(&buffer[..size], addr).unwrap();
-        let (received, source) = server.recv_from(&mut buffer).unwrap();
+        let (received, source) = uninterrupted(|| server.recv_from(&mut buffer)).unwrap();
         server.send_to(&buffer[..received], source).unwrap();
-        assert_eq!(client.recv_from(&mut buffer).unwrap(), (size, addr));
+        assert_eq!(uninterrupted(|| client.recv_from(&mut buffer)).unwrap(), (size, addr));
         source
     };
     let mut flows = Vec::new();
@@ -73,7 +73,7 @@ fn udp_flows_keep_their_source_port_across_handovers() {
         replaced.extend([web.hot_restart(), game.hot_restart()]);
         // a pause that would end a flow in a drain
         flows[0].1.set_read_timeout(Some(Duration::from_secs(3))).unwrap();
-        assert!(flows[0].1.recv(&mut [0]).is_err());
+        assert!(uninterrupted(|| flows[0].1.recv(&mut [0])).is_err());
         for (source, client) in &flows {
             assert_eq!(exchange(client, size), *source);
         }

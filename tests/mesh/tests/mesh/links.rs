@@ -1,7 +1,7 @@
 //! Links that must be refused, and link removal.
 
 use crate::traffic::{echo, echoes, echoing};
-use causeway_test_mesh::{Mesh, SOON, Service, get, loopback, wait_until, within};
+use causeway_test_mesh::{Mesh, SOON, Service, get, loopback, uninterrupted, wait_until, within};
 use causeway_wire::join_token::LinkToken;
 use std::io::Read;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -156,7 +156,7 @@ fn a_removed_link_carries_nothing_in_either_direction() {
     mesh.ok(&["link", "remove", "phx", "--context", "iad"]);
     let removed = Instant::now();
     for mut stream in open {
-        let end = stream.read(&mut [0; 1]);
+        let end = uninterrupted(|| stream.read(&mut [0; 1]));
         assert!(matches!(end, Err(_) | Ok(0)), "an open stream goes on: {end:?}");
         assert!(
             removed.elapsed() < within(REMOVED),
@@ -197,7 +197,7 @@ fn unexport_closes_open_streams() {
     let mut open = echoing(web.addr("payments.shop:80"));
     mesh.ok(&["unexport", "payments.shop", "--context", "phx"]);
     let began = Instant::now();
-    let end = open.read(&mut [0; 1]);
+    let end = uninterrupted(|| open.read(&mut [0; 1]));
     assert!(
         matches!(end, Err(_) | Ok(0)) && began.elapsed() < REMOVED,
         "{end:?} after {:?}",

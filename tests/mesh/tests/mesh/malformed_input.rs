@@ -2,7 +2,8 @@
 
 use causeway_identity::SvidSource;
 use causeway_test_mesh::{
-    Gateway, Mesh, ProtocolClient, SOON, Service, StoredIdentity, get, is_measured, wait_until,
+    Gateway, Mesh, ProtocolClient, SOON, Service, StoredIdentity, get, is_measured, uninterrupted,
+    wait_until,
 };
 use causeway_wire::alpn;
 use rand::rngs::StdRng;
@@ -86,7 +87,7 @@ fn tcp_round(rng: &mut StdRng, ports: &[SocketAddr]) {
             stream.set_write_timeout(Some(Duration::from_secs(2))).unwrap();
             // The server may close the connection before it has read everything.
             let _ = stream.write_all(input);
-            let _ = stream.read(&mut [0; 4096]);
+            let _ = uninterrupted(|| stream.read(&mut [0; 4096]));
         }
         // More idle connections than the server keeps.
         let idle: Vec<_> = (0..200).map(|_| TcpStream::connect(addr).unwrap()).collect();

@@ -7,7 +7,7 @@ use causeway_identity::{ServerRule, SvidSource, client_config};
 use causeway_model::{ClusterId, NodeId, Protocol, ServiceHandle, WorkloadId};
 use causeway_runtime::Tasks;
 use causeway_test_mesh::{
-    Cluster, Gateway, Mesh, SOON, Service, StoredIdentity, loopback, wait_until,
+    Cluster, Gateway, Mesh, SOON, Service, StoredIdentity, loopback, uninterrupted, wait_until,
 };
 use causeway_transport::{
     Connection, ConnectionKind, FrameReader, FrameWriter, Overlay, OverlayDestination,
@@ -217,7 +217,7 @@ impl MisbehavingMember {
             };
             socket.send_to(&probe.encode(&secret.key), gateway.overlay()).unwrap();
             let mut answer = [0; PROBE_LEN];
-            assert_eq!(socket.recv(&mut answer).unwrap(), PROBE_LEN);
+            assert_eq!(uninterrupted(|| socket.recv(&mut answer)).unwrap(), PROBE_LEN);
             assert!(verify(&answer, &secret.key), "the gateway's answer is signed");
             cookie = ProbeReply::decode(&answer).unwrap().cookie;
         }
@@ -318,7 +318,10 @@ fn forged_ids_and_probes_are_dropped_and_counted_by_reason() {
     }
     // A forged probe gets no reply.
     stranger.socket.set_read_timeout(Some(Duration::from_millis(300))).unwrap();
-    assert!(stranger.socket.recv(&mut [0; 64]).is_err(), "a forged probe was answered");
+    assert!(
+        uninterrupted(|| stranger.socket.recv(&mut [0; 64])).is_err(),
+        "a forged probe was answered"
+    );
 
     // The victim is unaffected.
     let row = &mesh.json(&["workloads", "--context", "iad"])[0];

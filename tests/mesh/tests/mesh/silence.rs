@@ -1,7 +1,7 @@
 //! Connections outlast a pause and a handover, but not a death or a policy.
 
 use crate::traffic::{echo, echoes, echoing, ended};
-use causeway_test_mesh::{Mesh, SOON, Service, get, wait_until};
+use causeway_test_mesh::{Mesh, SOON, Service, get, uninterrupted, wait_until};
 use rustix::process::Signal;
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -94,7 +94,7 @@ fn a_paused_only_endpoint_runs_each_request_once() {
     let mut tcp = TcpStream::connect(addr).unwrap();
     tcp.write_all(b"DELETE /once HTTP/1.1\r\nHost: pay\r\n\r\n").unwrap();
     tcp.set_read_timeout(Some(Duration::from_millis(2500))).unwrap();
-    assert_eq!(tcp.read(&mut [0]).unwrap_err().kind(), ErrorKind::WouldBlock);
+    assert_eq!(uninterrupted(|| tcp.read(&mut [0])).unwrap_err().kind(), ErrorKind::WouldBlock);
     pay.process.signal(Signal::CONT);
     tcp.set_read_timeout(Some(SOON)).unwrap();
     let mut status = [0; 12];
@@ -149,7 +149,10 @@ fn a_first_call_waits_for_a_paused_endpoint() {
     let calls = clients.each_ref().map(|client| TcpStream::connect(client.addr(PAY)).unwrap());
     for mut call in &calls {
         call.set_read_timeout(Some(Duration::from_secs(4))).unwrap();
-        assert_eq!(call.read(&mut [0]).unwrap_err().kind(), ErrorKind::WouldBlock);
+        assert_eq!(
+            uninterrupted(|| call.read(&mut [0])).unwrap_err().kind(),
+            ErrorKind::WouldBlock
+        );
     }
     pay.process.signal(Signal::CONT);
     for call in &calls {

@@ -1,6 +1,6 @@
 //! Background load generators.
 
-use causeway_test_mesh::{SOON, get, is_measured, wait_until};
+use causeway_test_mesh::{SOON, get, is_measured, uninterrupted, wait_until};
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -171,7 +171,7 @@ impl EchoStream {
         });
         let last = answered.clone();
         std::thread::spawn(move || {
-            while reader.read(&mut [0; 4096]).is_ok_and(|count| count > 0) {
+            while uninterrupted(|| reader.read(&mut [0; 4096])).is_ok_and(|count| count > 0) {
                 *last.lock().unwrap() = Instant::now();
             }
         });
@@ -235,7 +235,7 @@ fn try_echo(addr: SocketAddr) -> io::Result<()> {
 #[track_caller]
 pub(crate) fn ended(mut stream: &TcpStream) -> Duration {
     let began = Instant::now();
-    let end = stream.read(&mut [0; 1]);
+    let end = uninterrupted(|| stream.read(&mut [0; 1]));
     let hangs = matches!(
         &end,
         Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut)

@@ -1,7 +1,7 @@
 //! Virtual addresses stay valid across sidecar restarts. Needs root.
 
 use crate::traffic::{ConnectionLoad, echo, echoes, echoing};
-use causeway_test_mesh::{Hosts, Mesh, SOON, Service, skip, wait_for, wait_until};
+use causeway_test_mesh::{Hosts, Mesh, SOON, Service, skip, uninterrupted, wait_for, wait_until};
 use rustix::process::Signal;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
 use std::time::Duration;
@@ -23,7 +23,7 @@ fn resolve(name: &str, kind: u8) -> Option<IpAddr> {
     socket.connect(DNS).unwrap();
     socket.send(&question).ok()?;
     let mut answer = [0; 512];
-    let length = socket.recv(&mut answer).ok()?;
+    let length = uninterrupted(|| socket.recv(&mut answer)).ok()?;
     let count = answer[7];
     let end = &answer[..length];
     // With one answer and no additional records, the address is at the end of the message.
@@ -47,7 +47,7 @@ fn returns(addr: SocketAddr) -> bool {
     let mut heard = [0; 8];
     socket.connect(addr).is_ok()
         && socket.send(b"ping").is_ok()
-        && socket.recv(&mut heard).is_ok_and(|length| &heard[..length] == b"ping")
+        && uninterrupted(|| socket.recv(&mut heard)).is_ok_and(|length| &heard[..length] == b"ping")
 }
 
 fn echo_datagrams() -> SocketAddr {
@@ -56,7 +56,7 @@ fn echo_datagrams() -> SocketAddr {
     std::thread::spawn(move || {
         let mut buffer = [0; 2048];
         loop {
-            if let Ok((length, from)) = socket.recv_from(&mut buffer) {
+            if let Ok((length, from)) = uninterrupted(|| socket.recv_from(&mut buffer)) {
                 drop(socket.send_to(&buffer[..length], from));
             }
         }

@@ -2,7 +2,9 @@
 
 use crate::gateway_outages::echo_datagrams;
 use crate::traffic::echoes;
-use causeway_test_mesh::{Mesh, SOON, Service, Sidecar, SidecarBuilder, get, wait_until};
+use causeway_test_mesh::{
+    Mesh, SOON, Service, Sidecar, SidecarBuilder, get, uninterrupted, wait_until,
+};
 use serde_json::{Value, json};
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
@@ -90,7 +92,8 @@ impl Backend {
         udp.set_read_timeout(Some(Duration::from_millis(500))).unwrap();
         wait_until(SOON, &what("UDP"), || {
             let mut reply = [0; 4];
-            udp.send(b"ping").and_then(|_| udp.recv(&mut reply)).is_ok() && &reply == b"ping"
+            udp.send(b"ping").and_then(|_| uninterrupted(|| udp.recv(&mut reply))).is_ok()
+                && &reply == b"ping"
         });
     }
 }

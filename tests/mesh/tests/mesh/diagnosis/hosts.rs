@@ -3,7 +3,9 @@
 use super::{
     Callers, NAMED, checked_state, is, wait_cause, wait_causes, wait_healthy, wait_ranked, workload,
 };
-use causeway_test_mesh::{Mesh, Process, Service, binary, is_measured, loopback, skip, within};
+use causeway_test_mesh::{
+    Mesh, Process, Service, binary, is_measured, loopback, skip, uninterrupted, within,
+};
 use std::fs::{self, File};
 use std::net::UdpSocket;
 use std::os::unix::fs::PermissionsExt;
@@ -122,7 +124,7 @@ fn a_dns_loop_is_named() {
     resolver.send_to(query, own).unwrap();
     std::thread::spawn(move || {
         let mut packet = [0; 512];
-        while let Ok(length) = resolver.recv(&mut packet) {
+        while let Ok(length) = uninterrupted(|| resolver.recv(&mut packet)) {
             let is_query = packet[2] & 0x80 == 0;
             let _ = is_query.then(|| resolver.send_to(&packet[..length], own));
         }

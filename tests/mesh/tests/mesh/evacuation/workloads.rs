@@ -1,6 +1,8 @@
 //! Servers and clients of HTTP, TCP and UDP that keep their own records of each call.
 
-use causeway_test_mesh::{Cluster, Mesh, SOON, Service, Sidecar, SidecarBuilder, get, wait_until};
+use causeway_test_mesh::{
+    Cluster, Mesh, SOON, Service, Sidecar, SidecarBuilder, get, uninterrupted, wait_until,
+};
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
 use std::sync::atomic::Ordering::Relaxed;
@@ -94,7 +96,7 @@ impl RecordingServer {
         let sidecar = with_short_flows(mesh, sidecar);
         thread::spawn(move || {
             let mut call = [0; 64];
-            while let Ok((len, from)) = udp.recv_from(&mut call) {
+            while let Ok((len, from)) = uninterrupted(|| udp.recv_from(&mut call)) {
                 let _ = udp.send_to(for_udp.answer(&String::from_utf8_lossy(&call[..len])), from);
             }
         });
@@ -217,7 +219,7 @@ pub(crate) fn call_tcp(mut stream: &TcpStream, call: u32) -> io::Result<String> 
     stream.set_read_timeout(Some(SOON))?;
     stream.write_all(format!("{call}\n").as_bytes())?;
     let mut name = [0; 64];
-    let len = stream.read(&mut name)?;
+    let len = uninterrupted(|| stream.read(&mut name))?;
     Ok(String::from_utf8_lossy(&name[..len]).into_owned())
 }
 
@@ -227,6 +229,6 @@ fn call_udp(addr: SocketAddr, call: u32) -> io::Result<String> {
     socket.set_read_timeout(Some(SOON / 4))?;
     socket.send_to(call.to_string().as_bytes(), addr)?;
     let mut name = [0; 64];
-    let len = socket.recv(&mut name)?;
+    let len = uninterrupted(|| socket.recv(&mut name))?;
     Ok(String::from_utf8_lossy(&name[..len]).into_owned())
 }

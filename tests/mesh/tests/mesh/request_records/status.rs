@@ -1,6 +1,6 @@
 //! A sidecar reports its problems while they last, and measures its paths.
 
-use causeway_test_mesh::{Mesh, SOON, Service, Sidecar, get, loopback, wait_until};
+use causeway_test_mesh::{Mesh, SOON, Service, Sidecar, get, loopback, uninterrupted, wait_until};
 use std::net::{SocketAddr, UdpSocket};
 
 #[track_caller]
@@ -44,7 +44,7 @@ fn a_dns_upstream_that_forwards_back_is_a_problem() {
     std::thread::spawn(move || {
         let mut buffer = [0; 1500];
         let mut asker = own;
-        while let Ok((length, from)) = upstream.recv_from(&mut buffer) {
+        while let Ok((length, from)) = uninterrupted(|| upstream.recv_from(&mut buffer)) {
             let to = if from == own { asker } else { own };
             asker = if from == own { asker } else { from };
             let _ = upstream.send_to(&buffer[..length], to);
