@@ -15,6 +15,8 @@ from soak_mesh import GATEWAYS, SERVICES, SoakMesh, gateway_name
 TEMPORARY_SERVER, TEMPORARY_CLIENT = 10, 11
 # Seconds that a fault lasts, or that a temporary process runs.
 HOLD = (0.5, 10.0)
+# A server keeps metrics for up to 512 callers, and would take a day to reach that with new names.
+JOB_ACCOUNTS = 4
 HANDOVER_SECONDS = 10
 # A replaced process waits for silent clients until their connections time out.
 REPLACED_SECONDS = 900
@@ -102,7 +104,8 @@ class Events:
         self.setup.remove(name)
 
     def temporary_client(self, cluster: Cluster) -> None:
-        name = self.setup.add_client(cluster, TEMPORARY_CLIENT, f"job-{self.number}")
+        account = f"job-{self.number % JOB_ACCOUNTS}"
+        name = self.setup.add_client(cluster, TEMPORARY_CLIENT, account)
         self.setup.remove(name)
 
     def temporary_member(self, _: Cluster) -> None:
