@@ -51,7 +51,8 @@ use_portable_compiler() { # ARCH RUST-TRIPLE
     export "CARGO_TARGET_$(tr a-z- A-Z_ <<<"$2")_LINKER=$tools-gcc"
 }
 
-# Always builds both programs, because another selection would change the features of dependencies.
+# Always selects both packages, because another selection would change the features of dependencies.
+# If $only_program is set, it builds only that binary.
 build() ( # ARCH PROFILE [RUSTC-FLAG...]: prints the directory with the binaries
     local arch=$1 profile=$2 triple flags flag
     check_arch "$arch"
@@ -72,7 +73,8 @@ build() ( # ARCH PROFILE [RUSTC-FLAG...]: prints the directory with the binaries
     flags+="--remap-path-prefix=${CARGO_HOME:-$HOME/.cargo}=/cargo"
     for flag in "${@:3}" ${RUSTFLAGS:-}; do flags+=$'\x1f'$flag; done
     CARGO_ENCODED_RUSTFLAGS=$flags cargo build --locked --profile "$profile" --target "$triple" \
-        --target-dir "$target" "${programs[@]/#/--package=}" >&2
+        --target-dir "$target" "${programs[@]/#/--package=}" \
+        ${only_program:+"--bin=$only_program"} >&2
     echo "$target/$triple/${profile/#dev/debug}"
 )
 

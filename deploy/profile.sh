@@ -29,7 +29,8 @@ can_train() {
 record_profile() {
     local instrumented profile
     instrumented=$(
-        target=$profiles/instrumented build "$own" release "-Cprofile-generate=$profiles/counts"
+        target=$profiles/instrumented only_program=causeway \
+            build "$own" release "-Cprofile-generate=$profiles/counts"
     )
     profile=$profiles/$(sha256sum "$instrumented/causeway" | cut -c 1-16).profdata
     if [ ! -e "$profile" ]; then
