@@ -15,7 +15,7 @@ from soak_mesh import GATEWAYS, SERVICES, SoakMesh, gateway_name
 TEMPORARY_SERVER, TEMPORARY_CLIENT = 10, 11
 # Seconds that a fault lasts, or that a temporary process runs.
 HOLD = (0.5, 10.0)
-# A server keeps metrics for up to 512 callers, and would take a day to reach that with new names.
+# A server keeps metrics for up to 512 callers, and would take hours to reach that with new names.
 JOB_ACCOUNTS = 4
 HANDOVER_SECONDS = 10
 # A replaced process waits for silent clients until their connections time out.
