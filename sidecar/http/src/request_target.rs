@@ -17,6 +17,24 @@ pub fn encode_fragment(request: &mut request::Parts) {
     }
 }
 
+/// Percent-encodes the target in an HTTP/1 request's `head`; `None` if it is valid UTF-8.
+///
+/// Such bytes are not forwarded raw: some servers take 0x85 and 0xA0 for spaces, and would read
+/// another path than rules do.
+pub(crate) fn encode_non_utf8_target(head: &[u8]) -> Option<Bytes> {
+    let start = memchr::memchr(b' ', head)? + 1;
+    let (target, rest) = head[start..].split_at(memchr::memchr2(b' ', b'\n', &head[start..])?);
+    if target.is_ascii() || str::from_utf8(target).is_ok() {
+        return None;
+    }
+    let mut encoded = String::new();
+    for &byte in target {
+        // control characters stay, so that the parser rejects them
+        if byte.is_ascii() { encoded.push(byte.into()) } else { push(&mut encoded, byte, b"") }
+    }
+    Some([&head[..start], encoded.as_bytes(), rest].concat().into())
+}
+
 /// Percent-encodes the path and query `raw` for rule matching; `None` if it is invalid.
 pub(crate) fn normalize_target(raw: &[u8]) -> Option<PathAndQuery> {
     if !raw.starts_with(b"/") {

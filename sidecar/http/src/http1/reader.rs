@@ -4,7 +4,9 @@ use super::{BodyFraming, Http1Socket};
 use crate::app_error::{AppError, Http1ParseError};
 use crate::head::{MAX_HEADER_COUNT, ReasonPhrase, is_bodyless};
 use crate::headers::{has_token, is_coding, parse_length, tokens};
-use crate::request_target::{RawTarget, forwarded_target, normalize_target};
+use crate::request_target::{
+    RawTarget, encode_non_utf8_target, forwarded_target, normalize_target,
+};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use causeway_runtime::memory::{ReadPacer, unread_bytes};
 use http::header::{CONNECTION, CONTENT_LENGTH, TRANSFER_ENCODING};
@@ -141,6 +143,7 @@ pub(super) fn parse_request(
     buffer: &mut BytesMut,
 ) -> Result<Option<Http1Head<Request<()>>>, Http1ParseError> {
     let Some(all) = take_head(buffer)? else { return Ok(None) };
+    let all = encode_non_utf8_target(&all).unwrap_or(all);
     let mut parsed = httparse::Request::new(&mut []);
     let mut storage = [const { MaybeUninit::uninit() }; MAX_HEADER_COUNT];
     let config = ParserConfig::default();

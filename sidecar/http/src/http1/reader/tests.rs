@@ -80,6 +80,27 @@ fn the_raw_request_target_is_preserved() {
 }
 
 #[test]
+fn a_target_that_is_not_utf8_is_percent_encoded() {
+    let forwarded = |target: &[u8]| {
+        let text = [b"GET ", target, b" HTTP/1.1\r\nx: \xe9\r\n\r\n"].concat();
+        let request = parse_request(&mut text[..].into()).ok()?.unwrap().message;
+        assert_eq!(request.headers()["x"].as_bytes(), b"\xe9");
+        let raw = request.extensions().get().map(|RawTarget(raw)| raw.to_vec());
+        Some(raw.map_or(request.uri().to_string(), |raw| String::from_utf8(raw).unwrap()))
+    };
+    for (target, expected) in [
+        (&b"/caf\xe9"[..], Some("/caf%E9")),
+        (b"/?q=\xd6\xd0\xce\xc4&a>0", Some("/?q=%D6%D0%CE%C4&a>0")),
+        (b"/admin\xa0", Some("/admin%A0")),
+        ("/café".as_bytes(), Some("/café")),
+        (b"/\xe9\t", None),
+        (b"/\xe9 b", None),
+    ] {
+        assert_eq!(forwarded(target).as_deref(), expected, "{}", target.escape_ascii());
+    }
+}
+
+#[test]
 fn a_head_is_parsed_only_when_complete() {
     let text = format!("\r\n\r\n{GET}x: y\r\n\r\nrest");
     for end in 0..text.len() - 4 {
