@@ -9,10 +9,12 @@ use socket2::{SockRef, TcpKeepalive};
 use std::time::Duration;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 /// A caller may leave as soon as it has sent its request. Delivery may take this long after that.
-pub(crate) const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const DELIVERY_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 3 } else { 30 });
+/// The same for data that is only waiting for a slow server to read it.
+pub(crate) const UPLOAD_GRACE: Duration = Duration::from_secs(600);
 /// The server's socket takes this many bytes even if it does not read.
 pub(crate) const BUFFERED_BYTES: u64 = 64 << 10;
 /// How long those may take to get there.
@@ -21,6 +23,32 @@ pub(crate) const SHORT_DELIVERY: Duration = Duration::from_secs(2);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Another host answers keepalives with a reset once it has forgotten a closed socket.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// How far a caller's HTTP request has got.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) enum RequestDelivery {
+    /// No peer has accepted it yet.
+    #[default]
+    Pending,
+    /// A peer has accepted it, and takes its body as fast as the server reads.
+    Uploading,
+    /// All of it is on its way to that peer.
+    Sent { at: Instant, body_bytes: u64 },
+}
+
+impl RequestDelivery {
+    /// When a request whose caller has `left` can be released without losing it.
+    pub(crate) fn release_at(self, left: Instant) -> Instant {
+        match self {
+            Self::Pending => left + DELIVERY_TIMEOUT,
+            Self::Uploading => left + UPLOAD_GRACE,
+            Self::Sent { at, body_bytes: 0 } => at,
+            Self::Sent { at, body_bytes: ..=BUFFERED_BYTES } => at + SHORT_DELIVERY,
+            // the peer then waits for the server, unless it runs an older release
+            Self::Sent { at, .. } => at.max(left) + DELIVERY_TIMEOUT,
+        }
+    }
+}
 
 /// Resolves when the caller of `tcp`, which has finished sending, no longer reads either.
 pub(crate) async fn wait_caller_gone(tcp: &TcpStream) {

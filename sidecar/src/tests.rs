@@ -7,6 +7,7 @@ mod client_limits;
 mod close_and_reset;
 mod compression;
 mod deadlines;
+mod departed_senders;
 mod descriptions;
 mod external_auth;
 mod first_requests;

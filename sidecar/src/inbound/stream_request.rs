@@ -73,6 +73,10 @@ pub(super) async fn serve_stream_request(
     responder.format = ErrorFormat::for_request(&request.head.headers);
     let received = body.bytes();
     let half_close = HalfCloseForwarder::default();
+    let abandoned = async {
+        client_gone.await;
+        Box::pin(half_close.finish_upload()).await;
+    };
     tokio::select! {
         biased;
         served = serve_request(&call, &mut request, body, &mut responder, &half_close, access) => {
@@ -81,7 +85,7 @@ pub(super) async fn serve_stream_request(
             }
         }
         never = half_close.forward(peer.half_closed().wait_for(stream)) => match never {},
-        () = client_gone => responder.abandon(access),
+        () = abandoned => responder.abandon(access),
         // a fallback in case the client's cancellation does not arrive
         () = wait_until(deadline) => Box::pin(responder.deadline_exceeded(access)).await,
     }

@@ -201,7 +201,8 @@ impl RequestProxy {
             let tcp = Arc::new(tcp);
             let connection = ClientConnection::default();
             let served = pin!(serve_http1(Arc::clone(&tcp).into(), stop, |request, client| {
-                handle(request, client.interim, Some(connection.clone()), client.upgrade)
+                let connection = connection.for_request(&client);
+                handle(request, client.interim, Some(connection), client.upgrade)
             }));
             connection.serve(&tcp, served).await
         };

@@ -1,13 +1,11 @@
 //! Ends a relay whose caller has left while the server neither responds nor closes.
 
 use crate::access_log::ByteMeter;
-use crate::caller_exit::{BUFFERED_BYTES, SHORT_DELIVERY, wait_caller_gone};
+use crate::caller_exit::{BUFFERED_BYTES, SHORT_DELIVERY, UPLOAD_GRACE, wait_caller_gone};
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::sleep;
 
-/// How long a slow server may read more than [`BUFFERED_BYTES`], before a reset discards the rest.
-const UPLOAD_GRACE: Duration = Duration::from_secs(600);
 /// A server that has responded usually closes within this time, which saves asking the kernel.
 const USUAL_CLOSE: Duration = Duration::from_millis(200);
 

@@ -4,6 +4,7 @@ use super::flush::deliver_last_bytes;
 use super::{FromPeerCopier, RelayContext, ToPeerCopier, WriteHint};
 use crate::access_log::wait_unchanged;
 use crate::quic_stream::{ChunkReader, RelayEnd, RelayStream, check_writable};
+use causeway_http::unsent_bytes;
 use causeway_transport::{DataSendStream, VarInt};
 use causeway_wire::CloseCode;
 use std::time::Duration;
@@ -66,7 +67,7 @@ pub(super) fn is_reset_announced(send: &DataSendStream, context: RelayContext<'_
 }
 
 /// Flushes the peer's data to the application, then resets the TCP connection, which discards
-/// anything unsent.
+/// anything unsent. If the peer had finished, a slow reader still gets the rest.
 pub(super) async fn flush_and_reset_tcp(
     tcp: &TcpStream,
     stream: &mut RelayStream,
@@ -83,6 +84,10 @@ pub(super) async fn flush_and_reset_tcp(
     };
     deliver_last_bytes(tcp, copy, || context.meter.bytes()).await;
     stream.abort(CloseCode::TcpReset);
+    if from_peer.shared.stop_check.has_peer_finished() && unsent_bytes(tcp) > 0 {
+        tracing::debug!("closing without a reset, so that the kernel delivers the rest");
+        return;
+    }
     reset_tcp(tcp);
 }
 

@@ -28,6 +28,10 @@ impl StopCheck {
         self.peer_finished.store(true, Relaxed);
     }
 
+    pub(super) fn has_peer_finished(&self) -> bool {
+        self.peer_finished.load(Relaxed)
+    }
+
     /// Records whether a write to the application is waiting.
     pub(super) fn set_write_blocked(&self, blocked: bool) {
         self.write_blocked.store(blocked, Relaxed);
@@ -45,13 +49,13 @@ impl StopCheck {
             match check_writable(send).await {
                 Err(error @ WriteError::Stopped(_)) => return error.into(),
                 // before that, the reader decides: a complete stream outlives its connection
-                Err(error) if self.peer_finished.load(Relaxed) => return error.into(),
+                Err(error) if self.has_peer_finished() => return error.into(),
                 _ => {}
             }
         }
     }
 
     fn is_needed(&self) -> bool {
-        self.peer_finished.load(Relaxed) || self.write_blocked.load(Relaxed)
+        self.has_peer_finished() || self.write_blocked.load(Relaxed)
     }
 }

@@ -120,7 +120,7 @@ async fn an_invalid_response_is_reported() {
 }
 
 /// Reads up to and including the first empty line.
-async fn head(tcp: &mut (impl AsyncBufRead + Unpin)) -> String {
+pub(super) async fn head(tcp: &mut (impl AsyncBufRead + Unpin)) -> String {
     let mut head = String::new();
     while !head.ends_with("\r\n\r\n")
         && timeout(SOON, tcp.read_line(&mut head)).await.unwrap().unwrap() > 0

@@ -75,9 +75,14 @@ pub struct HalfCloseHandle {
 }
 
 impl HalfCloseHandle {
+    /// Waits until the request is written. The kernel then delivers it, even after a close.
+    pub async fn wait_written(&self) {
+        self.request.sent.wait().await;
+    }
+
     /// Waits until the request is written, then shuts down the write half.
     pub async fn after_request(self) {
-        self.request.sent.wait().await;
+        self.wait_written().await;
         self.request.last.store(true, Relaxed);
         if let Some(tcp) = self.tcp.upgrade() {
             // An error means that the connection is already closed.

@@ -35,6 +35,8 @@ pub struct Http1Requester {
     pub interim: InterimSender,
     /// The pending upgrade, if the request asks for one.
     pub upgrade: Option<PendingUpgrade>,
+    /// Whether the start of another request has already arrived.
+    pub is_pipelined: bool,
 }
 
 /// Connection state for the request being handled.
@@ -95,6 +97,15 @@ impl Http1Exchange {
     /// skip the body, as some clients do on reused connections, so the next bytes are ambiguous.
     fn lacks_body(&self) -> bool {
         self.expects_continue && self.returned_reader.is_empty()
+    }
+
+    /// The reader for the requests that were sent before the connection was reset. A response
+    /// causes that if the application has closed without waiting for it.
+    fn reader_after_reset(mut self) -> Option<Http1Reader> {
+        if !self.keep_alive {
+            return None;
+        }
+        self.returned_reader.try_recv().ok()
     }
 }
 
@@ -180,8 +191,13 @@ fn begin_exchange(
     let expects_continue = headers.contains_key(EXPECT) && framing != BodyFraming::Empty;
     let exchange =
         Http1Exchange { method, version, keep_alive, expects_continue, returned_reader, tunnel };
+    let is_pipelined = match framing {
+        BodyFraming::Empty => !reader.buffer.is_empty(),
+        BodyFraming::Length(length) => reader.buffer.len() as u64 > length,
+        BodyFraming::Chunked | BodyFraming::UntilClose => false,
+    };
     let request = message.map(|()| Http1Body::new(reader, framing, return_reader).boxed());
-    ((request, Http1Requester { interim, upgrade }), exchange, interim_rx)
+    ((request, Http1Requester { interim, upgrade, is_pipelined }), exchange, interim_rx)
 }
 
 /// Waits for the final response while writing interim ones; `None` if the application disconnected.
@@ -263,11 +279,11 @@ where
     let sent = tokio::select! {
         biased;
         sent = sending.finish() => sent,
-        _ = socket.tcp.ready(Interest::ERROR) => return None,
+        _ = socket.tcp.ready(Interest::ERROR) => return exchange.reader_after_reset(),
     };
     if let Err(Http1WriteError::Connection(kind)) = sent {
         tracing::debug!(error = %kind, "cannot send a response");
-        return None;
+        return exchange.reader_after_reset();
     }
     // a body that fails is recorded with its request
     if sent.is_err() {

@@ -67,7 +67,7 @@ async fn serve(
         invalid = served => invalid,
         // this interest fires only on close, regardless of unread data
         never = session.half_close.forward(tcp.ready(Interest::PRIORITY)) => match never {},
-        () = wait_abandoned(tcp) => return None,
+        () = wait_abandoned(session, tcp) => return None,
     };
     // the last request may have become a tunnel
     session.requests.close();
@@ -76,10 +76,11 @@ async fn serve(
 }
 
 /// Resolves once the caller has left, and its request has had time to reach the application.
-async fn wait_abandoned(tcp: &TcpStream) {
+async fn wait_abandoned(session: &PlaintextSession, tcp: &TcpStream) {
     let _ = tcp.ready(Interest::PRIORITY).await;
     Box::pin(wait_caller_gone(tcp)).await;
     sleep(DELIVERY_TIMEOUT).await;
+    Box::pin(session.half_close.finish_upload()).await;
 }
 
 /// Serves HTTP/2 on a duplicate of `tcp`, because that server needs exclusive access.

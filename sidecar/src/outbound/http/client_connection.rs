@@ -4,14 +4,13 @@
 //! connection that logs in with NTLM or Negotiate is pinned to one connection to the application.
 
 use crate::access_log::CallerExit;
-use crate::caller_exit::{BUFFERED_BYTES, DELIVERY_TIMEOUT, SHORT_DELIVERY, wait_caller_gone};
+use crate::caller_exit::{RequestDelivery, wait_caller_gone};
 use crate::peer::{PeerTarget, StreamPeer};
-use causeway_http::{PINNED_CONNECTION, RequestHead, binds_connection};
+use causeway_http::{Http1Requester, PINNED_CONNECTION, RequestHead, binds_connection};
 use causeway_wire::data::{HalfClosed, PINNED_CONNECTIONS, StreamHeader, UnpinConnection};
 use parking_lot::Mutex;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
@@ -31,8 +30,9 @@ struct ClientConnectionState {
     upstream: Option<(StreamPeer, u64)>,
     /// Whether that peer is too old to be told.
     is_unsupported: bool,
-    /// When the open request has reached the application, if that is known.
-    delivered_at: Option<Instant>,
+    delivery: RequestDelivery,
+    /// Whether the client has sent requests without waiting for the responses.
+    is_pipelined: bool,
     /// The value of [`PINNED_CONNECTION`]. It is random, so that no other client can name it.
     pin: Option<u64>,
     pinned: Option<PinnedEndpoint>,
@@ -64,15 +64,26 @@ pub(super) struct ClientRequestGuard(ClientConnection);
 
 impl Drop for ClientRequestGuard {
     fn drop(&mut self) {
-        self.0.update(|state| (state.upstream, state.delivered_at) = (None, None));
+        self.0.update(|state| {
+            state.upstream = None;
+            state.delivery = RequestDelivery::Pending;
+        });
     }
 }
 
 impl ClientConnection {
+    /// Returns a clone for the request of `requester`.
+    pub(super) fn for_request(&self, requester: &Http1Requester) -> Self {
+        if requester.is_pipelined {
+            self.0.state.lock().is_pipelined = true;
+        }
+        self.clone()
+    }
+
     /// Returns a guard that lives as long as the request.
     pub(super) fn request(&self) -> ClientRequestGuard {
         // the upload of the previous one may have outlasted its response
-        self.update(|state| state.delivered_at = None);
+        self.set_delivery(RequestDelivery::Pending);
         ClientRequestGuard(self.clone())
     }
 
@@ -127,12 +138,11 @@ impl ClientConnection {
 
     /// Records that the peer has accepted the request, and that its `body_bytes` are all sent.
     pub(super) fn set_sent(&self, body_bytes: u64) {
-        let after = match body_bytes {
-            0 => Duration::ZERO,
-            1..=BUFFERED_BYTES => SHORT_DELIVERY,
-            _ => return,
-        };
-        self.update(|state| state.delivered_at = Some(Instant::now() + after));
+        self.set_delivery(RequestDelivery::Sent { at: Instant::now(), body_bytes });
+    }
+
+    pub(super) fn set_delivery(&self, delivery: RequestDelivery) {
+        self.update(|state| state.delivery = delivery);
     }
 
     /// Runs the server of `tcp` until it ends, or its client has left.
@@ -165,9 +175,13 @@ impl ClientConnection {
             () = unsupported => return,
             () = Box::pin(wait_caller_gone(tcp)) => {}
         }
-        let left = *self.0.exit.get_or_init(std::time::Instant::now);
-        let release_at =
-            || self.0.state.lock().delivered_at.unwrap_or((left + DELIVERY_TIMEOUT).into());
+        let left = Instant::from(*self.0.exit.get_or_init(std::time::Instant::now));
+        let release_at = || {
+            let state = self.0.state.lock();
+            let open = state.delivery.release_at(left);
+            let later = RequestDelivery::Pending.release_at(left);
+            if state.is_pipelined { open.max(later) } else { open }
+        };
         while timeout_at(release_at(), self.0.changed.notified()).await.is_ok() {}
     }
 

@@ -79,7 +79,8 @@ impl RequestProxy {
             let socket = Http1Socket::layered(Arc::clone(&client.tcp), io);
             let connection = ClientConnection::default();
             let served = serve_http1(socket, stop, |request, context| {
-                handle(request, context.interim, Some(connection.clone()), context.upgrade)
+                let connection = connection.for_request(&context);
+                handle(request, context.interim, Some(connection), context.upgrade)
             });
             connection.serve(&client.tcp, pin!(served)).await
         };

@@ -5,6 +5,7 @@ use super::{
     read_final_head,
 };
 use crate::access_log::{AccessLogEntry, ByteMeter};
+use crate::caller_exit::RequestDelivery;
 use crate::outbound::error::{OpenAttemptError, OutboundError};
 use crate::outbound::http::response_error::response_error;
 use crate::outbound::opener::{OptimisticData, replay_limit};
@@ -68,8 +69,12 @@ pub(super) fn upload_remainder(
             counted.fetch_add(count as u64, Relaxed);
             total.fetch_add(count as u64, Relaxed);
         };
+        let set_delivery =
+            |delivery| connection.iter().for_each(|connection| connection.set_delivery(delivery));
+        set_delivery(RequestDelivery::Uploading);
         if let Err(error) = writer.write_body(rest, &mut body, on_sent).await {
             tracing::debug!(%error, "aborting the upload");
+            set_delivery(RequestDelivery::Pending);
             return writer.abort(CloseCode::TcpReset);
         }
         connection.iter().for_each(|connection| connection.set_sent(total.load(Relaxed)));
