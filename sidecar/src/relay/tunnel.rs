@@ -1,6 +1,7 @@
 //! Tunnels after a protocol upgrade. The bytes travel as the request and response bodies.
 
 use super::flush::{DELIVERY_TIMEOUT, flush_tcp};
+use super::reset::reset_tcp;
 use crate::access_log::{ByteMeter, wait_unchanged};
 use crate::peer::StreamPeer;
 use causeway_http::{
@@ -55,8 +56,7 @@ pub(crate) async fn relay_tunnel(
     let mut sending = pin!(copy_to_peer(read, writer, meter));
     let mut receiving = pin!(async {
         let received = copy_from_peer(body, write, meter, peer).await;
-        Box::pin(flush_tcp(&tcp)).await;
-        received
+        Box::pin(flush_after_copy(&tcp, received)).await
     });
     let progress = || (meter.bytes(), unsent_bytes(&tcp));
     tokio::select! {
@@ -172,8 +172,17 @@ async fn copy_plain(
         // a fast transfer must not starve other connections
         tokio::task::consume_budget().await;
     };
-    Box::pin(flush_tcp(to_tcp)).await;
-    ended
+    Box::pin(flush_after_copy(to_tcp, ended)).await
+}
+
+/// Sends what was `copied` to `tcp`. If that broke off, a reset follows, because a normal close
+/// would make it look complete.
+async fn flush_after_copy(
+    tcp: &TcpStream,
+    copied: Result<(), TunnelError>,
+) -> Result<(), TunnelError> {
+    flush_tcp(tcp).await;
+    copied.inspect_err(|_| reset_tcp(tcp))
 }
 
 #[cfg(test)]

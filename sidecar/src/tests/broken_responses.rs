@@ -130,8 +130,11 @@ async fn the_last_bytes_of_a_tunnel_arrive_before_its_reset() {
         let mut last = [0; 7];
         timeout(SOON, read.read_exact(&mut last)).await.unwrap().unwrap();
         assert_eq!(&last, b"goodbye");
-        assert_eq!(timeout(SOON, read.read(&mut last)).await.unwrap().unwrap_or(0), 0);
-        drop(timeout(SOON, sending).await.unwrap());
+        let read_end = timeout(SOON, read.read(&mut last)).await.unwrap();
+        let (write_end, _write) = timeout(SOON, sending).await.unwrap().unwrap();
+        // Only one operation reports a reset.
+        assert!(read_end.is_err() || write_end.is_err(), "round {round}");
+        assert_eq!(read_end.unwrap_or(0), 0);
     }
 }
 
