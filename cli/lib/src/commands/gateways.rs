@@ -12,12 +12,16 @@ use crate::error::CliError;
 use crate::output::{self, TextTable, list, rtt, yes_no};
 use anyhow::Result;
 use causeway_api::text::pluralize;
-use causeway_api::{DrainRequest, GatewayDetail};
+use causeway_api::{DrainRequest, GatewayDetail, RegistryMembership};
 use causeway_runtime::ConfigDuration;
 #[cfg(target_os = "linux")]
 use recover::RecoverArgs;
 use serde::Deserialize;
 use std::time::{Duration, Instant};
+
+/// How long `undrain` waits for a running gateway to take traffic again.
+const UNDRAIN_WAIT: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 const AFTER_HELP: &str = "ALIVE and RTT are measured by the responding gateway, which shows a dash \
     for itself. LAG is how many revisions a registry replica is behind, SIDECARS is the number \
@@ -110,12 +114,10 @@ impl DrainArgs {
     fn run(&self) -> Result<()> {
         let api = AdminClient::for_target(&self.target)?;
         let node = find(&api, &self.node)?;
-        let mut gateway = set_draining(&api, &node, true)?;
-        let deadline = Instant::now() + Duration::from(self.wait);
-        while gateway.attached.is_some_and(|attached| attached > 0) && Instant::now() < deadline {
-            std::thread::sleep(Duration::from_millis(200));
-            gateway = api.get(&format!("/v1/gateways/{node}"))?;
-        }
+        let gateway = set_draining(&api, &node, true)?;
+        let has_sidecars =
+            |gateway: &GatewayDetail| gateway.attached.is_some_and(|count| count > 0);
+        let gateway = wait_while(&api, gateway, self.wait.into(), has_sidecars)?;
         let message = match gateway.attached {
             Some(0) => {
                 format!(
@@ -127,15 +129,58 @@ impl DrainArgs {
             }
             None => format!("gateway {node} is marked as drained, but is not reporting its status"),
         };
-        output::print(&message)
+        output::print(&message)?;
+        // the drain has succeeded, even if this request fails
+        let gateways = api.get::<Vec<GatewayDetail>>("/v1/gateways");
+        if gateways.is_ok_and(|gateways| quorum_needs_drained(&gateways)) {
+            output::warn(
+                "the registry's quorum needs the votes of drained gateways: stop them normally, so \
+                 that they give up their votes first; killing them blocks all changes",
+            );
+        }
+        Ok(())
     }
+}
+
+/// Whether the voters in use are no majority, even after learners have replaced drained ones.
+fn quorum_needs_drained(gateways: &[GatewayDetail]) -> bool {
+    use RegistryMembership::{Leader, Learner, Voter};
+    let voters = gateways.iter().filter(|gateway| gateway.registry.is_any_of(&[Leader, Voter]));
+    let in_use = gateways
+        .iter()
+        .filter(|gateway| gateway.role == "gateway" && !gateway.draining)
+        .filter(|gateway| gateway.registry.is_any_of(&[Leader, Voter, Learner]))
+        .filter(|gateway| gateway.attached.is_some());
+    in_use.count() <= voters.count() / 2
+}
+
+/// Returns the state of `gateway` once `is_pending` no longer holds, or after `limit`.
+fn wait_while(
+    api: &AdminClient,
+    mut gateway: GatewayDetail,
+    limit: Duration,
+    is_pending: impl Fn(&GatewayDetail) -> bool,
+) -> Result<GatewayDetail> {
+    let deadline = Instant::now() + limit;
+    while is_pending(&gateway) && Instant::now() < deadline {
+        std::thread::sleep(POLL_INTERVAL);
+        gateway = api.get(&format!("/v1/gateways/{}", gateway.node))?;
+    }
+    Ok(gateway)
+}
+
+/// Whether a running gateway has yet to report the latest change, or to respond to probes.
+fn is_returning(gateway: &GatewayDetail) -> bool {
+    gateway.attached.is_some() && (gateway.lag != Some(0) || gateway.alive == Some(false))
 }
 
 impl UndrainArgs {
     fn run(&self) -> Result<()> {
         let api = AdminClient::for_target(&self.target)?;
         let node = find(&api, &self.node)?;
-        set_draining(&api, &node, false)?;
+        let gateway = set_draining(&api, &node, false)?;
+        // until then, the next drain of a rolling restart can be refused
+        wait_while(&api, gateway, UNDRAIN_WAIT, is_returning)?;
         output::print(&format!("gateway {node} is in use again"))
     }
 }
@@ -294,6 +339,36 @@ mod tests {
             up_seconds: None,
             heard_ms_ago: None,
         }
+    }
+
+    #[test]
+    fn a_drain_warns_if_the_quorum_needs_drained_gateways() {
+        for (states, expected) in [
+            ("leader:up voter:up voter:drained", false),
+            ("leader:up voter:drained voter:drained", true),
+            ("leader:up voter:dead voter:drained", true),
+            ("leader:up voter:drained voter:drained learner:up", false),
+            ("leader:drained learner:up", false),
+        ] {
+            let gateways: Vec<GatewayDetail> = states
+                .split(' ')
+                .filter_map(|state| state.split_once(':'))
+                .map(|(registry, state)| GatewayDetail {
+                    draining: state == "drained",
+                    ..gateway("a", registry, Some(state != "dead"))
+                })
+                .collect();
+            assert_eq!(quorum_needs_drained(&gateways), expected, "{states}");
+        }
+    }
+
+    #[test]
+    fn an_undrain_waits_only_for_a_running_gateway() {
+        let in_use = gateway("a", "voter", Some(true));
+        assert!(is_returning(&GatewayDetail { lag: Some(1), ..in_use.clone() }));
+        assert!(is_returning(&GatewayDetail { alive: Some(false), ..in_use.clone() }));
+        assert!(!is_returning(&in_use));
+        assert!(!is_returning(&gateway("a", "voter", Some(false))));
     }
 
     #[test]

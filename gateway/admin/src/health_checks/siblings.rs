@@ -105,6 +105,12 @@ pub(super) fn sibling(
         }
         return (Reason::MtuTooSmall, check);
     }
+    if path.ports_alive == 0 && path.ports_draining > 0 {
+        let cause = "it responds to probes, but takes no traffic: it is starting or stopping, or \
+            was drained until a moment ago";
+        let fix = "if this lasts, run `causeway check` on its host";
+        return (Reason::UnreachableGateway, warning(name, seen, cause, fix));
+    }
     if path.ports_alive == 0 {
         let fix =
             format!("allow UDP to and from {}, for every source port of this host", path.addr);
@@ -253,6 +259,14 @@ mod tests {
             ("ok", "gateway 0000000000000002")
         );
         assert_eq!(healthy.seen, "at 192.0.2.1:7443 responds on 2 of 2 ports, 80.2 ms");
+    }
+
+    #[test]
+    fn a_sibling_that_declines_traffic_is_not_taken_for_blocked() {
+        let path = PathStatus { ports_draining: 2, ..path(2, 0) };
+        let check = sibling(&facts(), Some(&path), &status(Some(300)), SiblingMode::Active);
+        assert_eq!(check.state, CheckState::Warning);
+        assert!(check.cause.unwrap().starts_with("it responds to probes"));
     }
 
     #[test]
