@@ -1,5 +1,6 @@
 //! Reads documents from files, directories and standard input.
 
+use super::whitespace::find_zero_width;
 use super::yaml_tree::{YamlNode, YamlSyntaxError, read};
 use super::{SourceDocument, kubernetes_form, limit, manifests, resource_label};
 use crate::error::CliError;
@@ -137,8 +138,13 @@ fn parse_documents(
     let mut errors = Vec::new();
     for (file, text) in texts {
         match read(text) {
-            Ok(nodes) => found
-                .extend(nodes.into_iter().map(|node| SourceDocument { file: file.clone(), node })),
+            Ok(nodes) => {
+                if let Some((line, warning)) = find_zero_width(text) {
+                    output::warn(&format!("{file}:{line}: {warning}"));
+                }
+                let located = |node| SourceDocument { file: file.clone(), node };
+                found.extend(nodes.into_iter().map(located));
+            }
             Err(error) => {
                 let place =
                     error.line.map_or_else(|| file.clone(), |line| format!("{file}:{line}"));

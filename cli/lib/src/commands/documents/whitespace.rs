@@ -1,6 +1,8 @@
 //! Detects Unicode spaces, which are often pasted from web pages and which YAML treats as ordinary
 //! characters.
 
+const ZERO_WIDTH: [char; 3] = ['\u{200b}', '\u{2060}', '\u{feff}'];
+
 /// Finds the first such character before a key or between a key and its value. Returns the 1-based
 /// line number and an error message.
 pub(super) fn find_unusual_space(text: &str) -> Option<(u64, String)> {
@@ -13,6 +15,21 @@ pub(super) fn find_unusual_space(text: &str) -> Option<(u64, String)> {
             u32::from(found)
         );
         Some((number, cause))
+    })
+}
+
+/// Finds the first zero-width character, which makes a value differ from what editors show. Returns
+/// the 1-based line number and a warning. A byte order mark may start a line of joined files.
+pub(super) fn find_zero_width(text: &str) -> Option<(u64, String)> {
+    (1..).zip(text.lines()).find_map(|(number, line)| {
+        let line = line.trim_start_matches('\u{feff}');
+        let found = line.chars().find(|c| ZERO_WIDTH.contains(c))?;
+        let warning = format!(
+            "found a zero-width character (U+{:04X}), probably pasted from a web page or document: \
+             delete it, or a name or path that contains it will not match",
+            u32::from(found)
+        );
+        Some((number, warning))
     })
 }
 
@@ -45,7 +62,7 @@ fn find_misplaced(line: &str) -> Option<char> {
 pub(super) fn space_name(c: char) -> Option<&'static str> {
     match c {
         '\u{a0}' | '\u{2007}' | '\u{202f}' => Some("non-breaking space"),
-        '\u{200b}' | '\u{2060}' | '\u{feff}' => Some("zero-width character"),
+        _ if ZERO_WIDTH.contains(&c) => Some("zero-width character"),
         '\u{2000}'..='\u{200a}' | '\u{205f}' | '\u{3000}' => Some("Unicode space"),
         _ => None,
     }
@@ -54,6 +71,13 @@ pub(super) fn space_name(c: char) -> Option<&'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_zero_width_character_in_a_value_is_reported() {
+        let (line, warning) = find_zero_width("a: 1\npaths: [/admin\u{200b}]\n").unwrap();
+        assert!(line == 2 && warning.contains("U+200B"), "{line}: {warning}");
+        assert_eq!(find_zero_width("a: é\n---\n\u{feff}b: 1\n"), None);
+    }
 
     #[test]
     fn unusual_whitespace_is_reported_with_its_line() {

@@ -5,7 +5,7 @@ use super::yaml_types::with_standard_tags;
 use serde::de::{Error, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Number, Value};
-use serde_saphyr::Spanned;
+use serde_saphyr::{Spanned, UserMessageFormatter};
 use std::fmt;
 
 /// A value and its line number.
@@ -65,7 +65,7 @@ pub(super) fn read(text: &str) -> Result<Vec<YamlNode>, YamlSyntaxError> {
     }
     let nodes = read.map_err(|error| YamlSyntaxError {
         line: error.location().map(|at| at.line()).filter(|line| *line > 0),
-        cause: error.without_snippet().to_string(),
+        cause: error.without_snippet().render_with_formatter(&UserMessageFormatter),
     })?;
     let mut documents = Vec::new();
     for node in nodes {
@@ -223,6 +223,13 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
     use serde_json::json;
+
+    #[test]
+    fn an_error_does_not_name_the_options_of_the_parser() {
+        let error = read("a: 1\na: 2\n").unwrap_err();
+        assert_eq!(error.line, Some(2));
+        assert!(error.cause.starts_with("duplicate mapping key `a` is not allowed"), "{error:?}");
+    }
 
     const TWO: &str = "\
 # comment
