@@ -24,6 +24,15 @@ async fn count_to_end(tcp: &mut (impl AsyncRead + Unpin)) -> u64 {
     timeout(SOON, tokio::io::copy(tcp, &mut tokio::io::sink())).await.unwrap().unwrap()
 }
 
+/// Waits until the sidecar of `reader` has written everything: its socket is in FIN-WAIT-1.
+async fn wait_fin_queued(reader: &TcpStream) {
+    let from = reader.peer_addr().unwrap().port();
+    let to = reader.local_addr().unwrap().port();
+    let socket = format!(":{from:04X} 0100007F:{to:04X} 04 ");
+    let is_queued = || std::fs::read_to_string("/proc/net/tcp").unwrap().contains(&socket);
+    until("the end of the data", is_queued).await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_download_outlives_the_sidecar_of_its_server() {
     let (listener, addr) = application().await;
@@ -34,9 +43,7 @@ async fn a_download_outlives_the_sidecar_of_its_server() {
     server.read_u8().await.unwrap();
     server.write_all(&vec![7; SIZE]).await.unwrap();
     drop(server);
-    let delivered =
-        format!("causeway_sidecar_from_mesh_bytes_total{{direction=\"outbound\"}} {SIZE}");
-    pair.client.shows(&delivered).await;
+    wait_fin_queued(&client).await;
     pair.server.crash();
     pair.client.ended(Outbound, "going-away", 1).await;
     assert_eq!(count_to_end(&mut client).await, SIZE as u64);
@@ -50,9 +57,7 @@ async fn an_upload_outlives_the_sidecar_of_its_client() {
     client.write_all(&vec![7; SIZE]).await.unwrap();
     drop(client);
     let (mut server, _) = timeout(SOON, listener.accept()).await.unwrap().unwrap();
-    let delivered =
-        format!("causeway_sidecar_from_mesh_bytes_total{{direction=\"inbound\"}} {SIZE}");
-    pair.server.shows(&delivered).await;
+    wait_fin_queued(&server).await;
     pair.client.crash();
     pair.server.ended(Inbound, "going-away", 1).await;
     assert_eq!(count_to_end(&mut server).await, SIZE as u64);
