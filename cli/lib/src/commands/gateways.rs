@@ -179,8 +179,8 @@ impl UndrainArgs {
         let api = AdminClient::for_target(&self.target)?;
         let node = find(&api, &self.node)?;
         let gateway = set_draining(&api, &node, false)?;
-        // until then, the next drain of a rolling restart can be refused
-        wait_while(&api, gateway, UNDRAIN_WAIT, is_returning)?;
+        // Until then, the next drain can be refused. The change is made even if the wait fails.
+        let _ = wait_while(&api, gateway, UNDRAIN_WAIT, is_returning);
         output::print(&format!("gateway {node} is in use again"))
     }
 }
