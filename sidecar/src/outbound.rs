@@ -65,7 +65,9 @@ use crate::first_bytes::DetectedProtocol;
 use crate::load_balancing::PortBalancer;
 use crate::peer::{LocalIngress, StreamLease};
 use crate::quic_stream::{RelayEnd, RelayStream, StreamHalves};
-use crate::relay::{RelayContext, RelayPrelude, read_tcp_up_to, relay, reset_tcp};
+use crate::relay::{
+    RelayContext, RelayPrelude, read_tcp_up_to, relay, reset_tcp, reset_unless_complete,
+};
 use crate::routing::{BackendConnectionPermit, OutboundRoute, OutboundRouting};
 use crate::tcp_options::set_tcp_options;
 use crate::wake_filter::poll_when_woken;
@@ -131,7 +133,7 @@ impl ConnectionProxy {
                 let force_close = pin!(self.admission.force_close.cancelled());
                 tokio::select! {
                     biased;
-                    () = poll_when_woken(force_close) => return reset_tcp(&tcp),
+                    () = poll_when_woken(force_close) => return reset_unless_complete(&tcp),
                     remaining = self.proxy_tcp(&tcp, protocol, &route, &mut access) => remaining,
                 }
             }

@@ -22,7 +22,7 @@ pub(crate) use first_bytes::{FirstSender, wait_first_sender};
 pub(crate) use flush::flush_tcp;
 pub(crate) use idle::wait_plain_idle;
 pub(crate) use plain::{RelaySide, relay_plain};
-pub(crate) use reset::reset_tcp;
+pub(crate) use reset::{reset_tcp, reset_unless_complete};
 pub(crate) use tunnel::{relay_plain_tunnel, relay_tunnel};
 
 use crate::access_log::ByteMeter;
@@ -133,7 +133,7 @@ pub(crate) async fn relay(
         }
         RelayEnd::Idle => {
             stream.abort(CloseCode::TcpReset);
-            reset_tcp(tcp);
+            reset_unless_complete(tcp);
         }
     }
     end

@@ -22,7 +22,7 @@ use crate::first_bytes::{DetectedProtocol, Patience, PeekError, peek, sniff, sni
 use crate::metrics::TrafficDirection;
 use crate::outbound::{LONG_DETECTION_TIMEOUT, OutboundAdmission, accept_loop};
 use crate::quic_stream::RelayEnd;
-use crate::relay::{RelaySide, relay_plain, reset_tcp, wait_plain_idle};
+use crate::relay::{RelaySide, relay_plain, reset_tcp, reset_unless_complete, wait_plain_idle};
 use crate::wake_filter::poll_when_woken;
 use causeway_capture::original_destination;
 use causeway_model::{AccessMode, Defaults, PortKey, ReasonCode};
@@ -147,11 +147,13 @@ impl PlaintextProxy {
                 force_close.run_until_cancelled(unless_held).await
             };
             match ended {
-                Some(Ok(())) => return,
-                Some(Err(refused)) => access.record_failure(reason(&refused), &refused.detail),
-                None => {}
+                Some(Ok(())) => {}
+                Some(Err(refused)) => {
+                    access.record_failure(reason(&refused), &refused.detail);
+                    reset_tcp(&tcp);
+                }
+                None => reset_unless_complete(&tcp),
             }
-            reset_tcp(&tcp);
         };
         served.in_span(span)
     }
@@ -367,8 +369,11 @@ impl PlaintextCall {
                 }
             }
         };
-        if !matches!(ended, Ok(reason) if reason == done) {
-            [tcp, &application].into_iter().for_each(reset_tcp);
+        let sockets = [tcp, &application].into_iter();
+        match ended {
+            Ok(reason) if reason == done => {}
+            Ok(_) => sockets.for_each(reset_unless_complete),
+            Err(_) => sockets.for_each(reset_tcp),
         }
         ended.map(|reason| access.set_reason(reason))
     }

@@ -2,7 +2,7 @@
 
 use super::flush::deliver_last_bytes;
 use super::quick_ack::acknowledge;
-use super::reset::reset_tcp;
+use super::reset::reset_unless_complete;
 use super::{WriteHint, finish_tcp, maybe_yield, read_tcp, write_tcp};
 use bytes::Bytes;
 use std::slice::from_mut;
@@ -119,7 +119,7 @@ pub(crate) async fn relay_plain(
         let _ = copier.copy(from, to, on_copied).await;
     };
     Box::pin(deliver_last_bytes(to, copy, || copied.load(Relaxed))).await;
-    reset_tcp(one);
-    reset_tcp(other);
+    reset_unless_complete(one);
+    reset_unless_complete(other);
     Err(reset)
 }

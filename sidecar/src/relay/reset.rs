@@ -7,6 +7,7 @@ use crate::quic_stream::{ChunkReader, RelayEnd, RelayStream, check_writable};
 use causeway_http::unsent_bytes;
 use causeway_transport::{DataSendStream, VarInt};
 use causeway_wire::CloseCode;
+use socket2::SockRef;
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -84,11 +85,18 @@ pub(super) async fn flush_and_reset_tcp(
     };
     deliver_last_bytes(tcp, copy, || context.meter.bytes()).await;
     stream.abort(CloseCode::TcpReset);
-    if from_peer.shared.stop_check.has_peer_finished() && unsent_bytes(tcp) > 0 {
+    reset_unless_complete(tcp);
+}
+
+/// Like [`reset_tcp`], unless the socket holds the rest of a complete transfer and its FIN. The
+/// kernel delivers those even after this process has exited. Not for denied connections.
+pub(crate) fn reset_unless_complete(tcp: &TcpStream) {
+    // an empty write fails only after the FIN, or if the connection is gone
+    if unsent_bytes(tcp) > 0 && SockRef::from(tcp).send(&[]).is_err() {
         tracing::debug!("closing without a reset, so that the kernel delivers the rest");
-        return;
+    } else {
+        reset_tcp(tcp);
     }
-    reset_tcp(tcp);
 }
 
 /// Makes the connection send a reset when dropped.

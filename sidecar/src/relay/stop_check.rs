@@ -28,7 +28,7 @@ impl StopCheck {
         self.peer_finished.store(true, Relaxed);
     }
 
-    pub(super) fn has_peer_finished(&self) -> bool {
+    fn has_peer_finished(&self) -> bool {
         self.peer_finished.load(Relaxed)
     }
 

@@ -3,11 +3,12 @@
 use super::http1::head;
 use super::mesh::{POD, Pod, SOON, application, pair, until};
 use super::requests::http_pair;
-use crate::caller_exit::DELIVERY_TIMEOUT;
+use crate::caller_exit::{DELIVERY_TIMEOUT, SHORT_DELIVERY};
 use crate::metrics::TrafficDirection::{Inbound, Outbound};
 use crate::relay::flush_tcp;
 use causeway_wire::data::REQUEST_ACCEPT_DELAY;
 use serde_json::json;
+use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -33,20 +34,70 @@ async fn wait_fin_queued(reader: &TcpStream) {
     until("the end of the data", is_queued).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_download_outlives_the_sidecar_of_its_server() {
-    let (listener, addr) = application().await;
-    let pair = pair(addr).await;
-    let mut client = TcpStream::connect(pair.listen).await.unwrap();
+/// Returns a client of `addr` that has read nothing, and its server, which has written [`SIZE`].
+async fn begin_download(addr: SocketAddr, listener: &TcpListener) -> (TcpStream, TcpStream) {
+    let mut client = TcpStream::connect(addr).await.unwrap();
     client.write_all(b"\0").await.unwrap();
     let (mut server, _) = timeout(SOON, listener.accept()).await.unwrap().unwrap();
     server.read_u8().await.unwrap();
     server.write_all(&vec![7; SIZE]).await.unwrap();
-    drop(server);
+    (client, server)
+}
+
+/// Returns the client of a download that its sidecar has written completely.
+async fn complete_download(addr: SocketAddr, listener: &TcpListener) -> TcpStream {
+    let (client, _) = begin_download(addr, listener).await;
     wait_fin_queued(&client).await;
+    client
+}
+
+async fn assert_reset(tcp: &mut TcpStream) {
+    let read = timeout(SOON, tokio::io::copy(tcp, &mut tokio::io::sink())).await.unwrap();
+    assert_eq!(read.unwrap_err().kind(), ErrorKind::ConnectionReset);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_download_outlives_the_sidecar_of_its_server() {
+    let (listener, addr) = application().await;
+    let pair = pair(addr).await;
+    let mut client = complete_download(pair.listen, &listener).await;
     pair.server.crash();
     pair.client.ended(Outbound, "going-away", 1).await;
     assert_eq!(count_to_end(&mut client).await, SIZE as u64);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_complete_download_outlives_the_sidecar_of_its_client() {
+    let (listener, addr) = application().await;
+    let pair = pair(addr).await;
+    let (mut incomplete, _server) = begin_download(pair.listen, &listener).await;
+    let mut complete = complete_download(pair.listen, &listener).await;
+    pair.client.force_close();
+    pair.client.ended(Outbound, "cut-short", 2).await;
+    assert_eq!(count_to_end(&mut complete).await, SIZE as u64);
+    assert_reset(&mut incomplete).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_download_of_a_caller_without_a_sidecar_outlives_that_of_its_server() {
+    let listener = TcpListener::bind(POD).await.unwrap();
+    let pod = Pod::start(listener.local_addr().unwrap(), "").await;
+    let mut client = complete_download(pod.plain, &listener).await;
+    pod.server.force_close();
+    pod.server.ended(Inbound, "cut-short", 1).await;
+    assert_eq!(count_to_end(&mut client).await, SIZE as u64);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_complete_download_is_reset_once_it_is_denied() {
+    let listener = TcpListener::bind(POD).await.unwrap();
+    let pod = Pod::start(listener.local_addr().unwrap(), "plaintext = 'enforce'").await;
+    let rule = |action| json!([{ "action": action, "from": [{ "cidr": "127.0.0.0/8" }] }]);
+    pod.rules(&rule("allow"));
+    let mut client = complete_download(pod.plain, &listener).await;
+    pod.rules(&rule("deny"));
+    pod.server.ended(Inbound, "denied", 1).await;
+    assert_reset(&mut client).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -127,29 +178,57 @@ async fn a_body_that_a_hung_server_has_received_is_released() {
     .await;
 }
 
+/// Accepts the request to `/number`, reads its body up to `end`, and responds after `delay`.
+async fn respond_late(listener: &TcpListener, number: usize, end: &str, delay: Duration) {
+    let accepted = timeout(SOON, listener.accept()).await;
+    let mut server = BufReader::new(accepted.expect("another request").unwrap().0);
+    assert!(head(&mut server).await.starts_with(&format!("POST /{number} ")));
+    let mut body = Vec::new();
+    while !body.ends_with(end.as_bytes()) {
+        body.push(server.read_u8().await.unwrap());
+    }
+    sleep(delay).await;
+    server.write_all(b"HTTP/1.1 204 No Content\r\nconnection: close\r\n\r\n").await.unwrap();
+}
+
+fn post(number: usize, framing: &str, body: &str) -> String {
+    format!("POST /{number} HTTP/1.1\r\nhost: a\r\n{framing}\r\n\r\n{body}")
+}
+
 #[tokio::test]
 async fn pipelined_requests_arrive_although_nobody_reads_the_responses() {
     let (listener, addr) = application().await;
     let pair = http_pair(addr).await;
-    for body in ["", "abc"] {
-        let post = |number| {
-            let length = body.len();
-            format!("POST /{number} HTTP/1.1\r\nhost: a\r\ncontent-length: {length}\r\n\r\n{body}")
-        };
+    // the client's sidecar then knows that the request has arrived
+    let accepted = 2 * REQUEST_ACCEPT_DELAY;
+    let released = (SHORT_DELIVERY + DELIVERY_TIMEOUT) / 2;
+    for (framing, body, end, first_delay, delay) in [
+        ("content-length: 0", "", "", accepted, Duration::ZERO),
+        ("content-length: 3", "abc", "abc", accepted, DELIVERY_TIMEOUT / 6),
+        ("transfer-encoding: chunked", "1\r\na\r\n0\r\n\r\n", "\r\n\r\n", released, Duration::ZERO),
+    ] {
         let mut client = TcpStream::connect(pair.listen).await.unwrap();
-        client.write_all((0..10).map(post).collect::<String>().as_bytes()).await.unwrap();
+        let requests: String = (0..10).map(|number| post(number, framing, body)).collect();
+        client.write_all(requests.as_bytes()).await.unwrap();
         drop(client);
         for number in 0..10 {
-            let accepted = timeout(SOON, listener.accept()).await;
-            let mut server = BufReader::new(accepted.expect("another request").unwrap().0);
-            assert!(head(&mut server).await.starts_with(&format!("POST /{number} ")));
-            server.read_exact(&mut vec![0; body.len()]).await.unwrap();
-            if number == 0 {
-                // The client's sidecar then knows that this request has arrived.
-                sleep(2 * REQUEST_ACCEPT_DELAY).await;
-            }
-            let response = b"HTTP/1.1 204 No Content\r\nconnection: close\r\n\r\n";
-            server.write_all(response).await.unwrap();
+            let delay = if number == 0 { first_delay } else { delay };
+            respond_late(&listener, number, end, delay).await;
         }
     }
+}
+
+#[tokio::test]
+async fn a_request_that_is_pipelined_in_a_later_write_arrives_too() {
+    let (listener, addr) = application().await;
+    let pair = http_pair(addr).await;
+    let mut client = TcpStream::connect(pair.listen).await.unwrap();
+    client.write_all(post(0, "content-length: 0", "").as_bytes()).await.unwrap();
+    let (mut server, _) = timeout(SOON, listener.accept()).await.unwrap().unwrap();
+    client.write_all(post(1, "content-length: 0", "").as_bytes()).await.unwrap();
+    drop(client);
+    head(&mut BufReader::new(&mut server)).await;
+    sleep(2 * REQUEST_ACCEPT_DELAY).await;
+    server.write_all(b"HTTP/1.1 204 No Content\r\nconnection: close\r\n\r\n").await.unwrap();
+    respond_late(&listener, 1, "", Duration::ZERO).await;
 }

@@ -580,6 +580,11 @@ impl Node {
         self.outbound.admission.drain.clone()
     }
 
+    /// Ends outbound and plaintext connections as at the time limit of a drain.
+    pub(super) fn force_close(&self) {
+        self.outbound.admission.force_close.cancel();
+    }
+
     /// Simulates a crash by closing all connections at once.
     pub(super) fn crash(&self) {
         self.endpoint.close(CloseCode::GoingAway, "the test is over");

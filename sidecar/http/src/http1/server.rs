@@ -18,6 +18,7 @@ use http::header::{CONNECTION, CONTENT_LENGTH, EXPECT, UPGRADE};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Body;
+use memchr::memmem;
 use std::pin::{Pin, pin};
 use std::time::Duration;
 use tokio::io::Interest;
@@ -27,6 +28,8 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 /// How long an application gets to read the last response of a connection that has failed.
 const LAST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The end of a chunked body without trailers.
+const LAST_CHUNK: &[u8] = b"0\r\n\r\n";
 
 /// The handler's link to the application that made a request.
 #[derive(Debug)]
@@ -194,7 +197,10 @@ fn begin_exchange(
     let is_pipelined = match framing {
         BodyFraming::Empty => !reader.buffer.is_empty(),
         BodyFraming::Length(length) => reader.buffer.len() as u64 > length,
-        BodyFraming::Chunked | BodyFraming::UntilClose => false,
+        // a body that only contains these bytes is merely released later if its client leaves
+        BodyFraming::Chunked => memmem::find(&reader.buffer, LAST_CHUNK)
+            .is_some_and(|start| start + LAST_CHUNK.len() < reader.buffer.len()),
+        BodyFraming::UntilClose => false,
     };
     let request = message.map(|()| Http1Body::new(reader, framing, return_reader).boxed());
     ((request, Http1Requester { interim, upgrade, is_pipelined }), exchange, interim_rx)

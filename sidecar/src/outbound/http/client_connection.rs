@@ -7,6 +7,7 @@ use crate::access_log::CallerExit;
 use crate::caller_exit::{RequestDelivery, wait_caller_gone};
 use crate::peer::{PeerTarget, StreamPeer};
 use causeway_http::{Http1Requester, PINNED_CONNECTION, RequestHead, binds_connection};
+use causeway_runtime::memory::unread_bytes;
 use causeway_wire::data::{HalfClosed, PINNED_CONNECTIONS, StreamHeader, UnpinConnection};
 use parking_lot::Mutex;
 use std::pin::Pin;
@@ -33,6 +34,8 @@ struct ClientConnectionState {
     delivery: RequestDelivery,
     /// Whether the client has sent requests without waiting for the responses.
     is_pipelined: bool,
+    /// When the open request began, if that was after the half-close.
+    late_start: Option<Instant>,
     /// The value of [`PINNED_CONNECTION`]. It is random, so that no other client can name it.
     pin: Option<u64>,
     pinned: Option<PinnedEndpoint>,
@@ -83,7 +86,10 @@ impl ClientConnection {
     /// Returns a guard that lives as long as the request.
     pub(super) fn request(&self) -> ClientRequestGuard {
         // the upload of the previous one may have outlasted its response
-        self.set_delivery(RequestDelivery::Pending);
+        self.update(|state| {
+            state.delivery = RequestDelivery::Pending;
+            state.late_start = state.is_half_closed.then(Instant::now);
+        });
         ClientRequestGuard(self.clone())
     }
 
@@ -178,9 +184,10 @@ impl ClientConnection {
         let left = Instant::from(*self.0.exit.get_or_init(std::time::Instant::now));
         let release_at = || {
             let state = self.0.state.lock();
-            let open = state.delivery.release_at(left);
-            let later = RequestDelivery::Pending.release_at(left);
-            if state.is_pipelined { open.max(later) } else { open }
+            let since = state.late_start.map_or(left, |start| start.max(left));
+            let open = state.delivery.release_at(since);
+            let later = RequestDelivery::Pending.release_at(since);
+            if state.is_pipelined || unread_bytes(tcp) > 0 { open.max(later) } else { open }
         };
         while timeout_at(release_at(), self.0.changed.notified()).await.is_ok() {}
     }

@@ -5,7 +5,7 @@ use crate::outbound::error::OutboundError;
 use crate::outbound::http::refuse_with_response;
 use crate::outbound::{AcceptedConnection, OutboundAdmission};
 use crate::quic_stream::RelayEnd;
-use crate::relay::{RelaySide, relay_plain, reset_tcp, wait_plain_idle};
+use crate::relay::{RelaySide, relay_plain, reset_tcp, reset_unless_complete, wait_plain_idle};
 use crate::wake_filter::poll_when_woken;
 use causeway_model::ReasonCode;
 use socket2::{SockRef, TcpKeepalive};
@@ -118,6 +118,9 @@ impl OutsideConnection {
                 }.to_owned()))
             }),
             refusal = poll_when_woken(revoked) => {
+                // even the rest of a complete transfer is discarded
+                reset_tcp(&upstream);
+                reset_tcp(tcp);
                 Err(Some((refusal.reason(), refusal.to_string())))
             }
             () = wait_plain_idle(tcp, &upstream, &access.meter, idle) => {
@@ -140,8 +143,8 @@ impl OutsideConnection {
         if let Some((reason, detail)) = broken {
             access.record_failure(reason, &detail);
         }
-        reset_tcp(&upstream);
-        reset_tcp(tcp);
+        reset_unless_complete(&upstream);
+        reset_unless_complete(tcp);
     }
 }
 
