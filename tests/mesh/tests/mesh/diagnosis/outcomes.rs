@@ -190,13 +190,15 @@ fn run_batch(batch: &[Combination], rng: &mut StdRng) {
         }
         began.elapsed() > SETTLED && scenarios.iter().all(|scenario| scenario.is_diagnosed(causes))
     });
-    // The service's cluster sees only the server's side, and must not blame anyone else.
+    // The other cluster sees only the server's side or the totals, and must not blame anyone else.
     let there = if is_cut { Vec::new() } else { diagnose(&mesh, "phx") };
     for scenario in &mut scenarios {
         for cause in
             scenario.findings(&there).iter().filter(|finding| finding["severity"] == "critical")
         {
-            assert_eq!(cause["party"], scenario.combination[1], "{cause:#}");
+            // from there, a frozen sidecar looks like one that cannot be reached
+            let is_silent = scenario.combination[1] == "mesh" && cause["party"] == "network";
+            assert!(is_silent || cause["party"] == scenario.combination[1], "{cause:#}");
         }
         scenario.program.0.stdin = None;
     }
