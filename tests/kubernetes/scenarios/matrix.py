@@ -73,6 +73,9 @@ class Matrix:
 
         self.test.eventually(f"failed control calls {what}", failures, {})
 
+    def is_any_way_served(self, client: Workload) -> bool:
+        return any(call.served for call in self.call_all("control", [client]).values())
+
     def attempt(self, state: str) -> None:
         calls = self.call_all(f"denied/{state}", [*self.denied, self.new[state]])
         self.outcomes.update(call.outcome for call in calls.values())
@@ -97,6 +100,13 @@ def no_gateways(cells: Matrix, state: str, both_ways: bool = True) -> None:
         cells.attempt(state)
         cells.attempt(state)
         cells.control(f"during {state}", [cells.allowed])
+
+
+def server_first(cells: Matrix, state: str) -> None:
+    with port_blocked([cells.server.address], OVERLAY_PORT, both_ways=True):
+        # The clients learn that the server is silent, and nobody can tell them otherwise later.
+        wait_for("the server is avoided", lambda: not cells.is_any_way_served(cells.allowed))
+        no_gateways(cells, state)
 
 
 def one_way_loss(cells: Matrix, state: str) -> None:
