@@ -150,7 +150,15 @@ def server_restart(cells: Matrix, state: str) -> None:
 
 STATES: dict[str, Callable[[Matrix, str], None]] = {"healthy": Matrix.attempt} | {
     it.__name__: it
-    for it in (no_dns, no_gateways, one_way_loss, client_restart, server_restart, cpu_starved)
+    for it in (
+        no_dns,
+        no_gateways,
+        server_first,
+        one_way_loss,
+        client_restart,
+        server_restart,
+        cpu_starved,
+    )
 }
 
 
