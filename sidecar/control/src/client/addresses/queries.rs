@@ -53,8 +53,9 @@ impl CachedQuery {
     fn last_endpoint(&self, best: &AddressAnswer) -> Option<&Arc<AddressAnswer>> {
         let AddressAnswer::Instance { target, endpoint: None } = best else { return None };
         let earlier = self.last_running.as_ref()?;
-        let is_same =
-            matches!(&**earlier, AddressAnswer::Instance { target: same, .. } if same == target);
+        let AddressAnswer::Instance { target: before, .. } = &**earlier else { return None };
+        // the rest of the target depends on what its sidecar has registered
+        let is_same = before.identity == target.identity && before.port.port == target.port.port;
         (is_same && self.answers.newest_report(|_| true).is_none()).then_some(earlier)
     }
 
