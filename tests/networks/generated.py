@@ -118,10 +118,17 @@ def expect_import(cluster: Cluster, index: int, peer: str) -> None:
 
 
 def expect_causes(pair: list[Cluster], expected: set[str]) -> None:
+    """A rate limit shows only under load. Behind a load balancer, replies may follow the peer's
+    traffic to a gateway without a UDP path, and then only the peer can see the limit."""
+    has_named = False
     for cluster in pair:
+        may_miss = expected == {"throttled-path"} and "balancer" in cluster.site.access
         for index in cluster.site.gateways:
             seen = cluster.causes(index) - {"full-link"}  # downloads fill the line
-            expect(seen == expected, f"{cluster.site.host(index)} reports {seen}, not {expected}")
+            has_named |= seen == expected
+            is_right = seen == expected or may_miss and not seen
+            expect(is_right, f"{cluster.site.host(index)} reports {seen}, not {expected}")
+    expect(has_named, f"no gateway reports {expected}")
 
 
 def expect_survival(pair: list[Cluster], direct: Line, fault: str, causes: set[str]) -> None:
