@@ -29,6 +29,9 @@ pub(super) fn redirect(
     };
     let (named, named_port) = host(parts);
     let host = to.hostname.as_ref().map_or(named, |host| host.as_str());
+    if host.is_empty() {
+        return Err(RewriteError::NoHost);
+    }
     // The request's port only applies to the request's scheme.
     let port = match (to.port, to.scheme) {
         (Some(port), _) => Some(port.to_string()),
@@ -46,7 +49,7 @@ pub(super) fn redirect(
     let status = StatusCode::from_u16(to.status_code.into());
     // As bytes, because clients also send targets that are not ASCII.
     match (status, HeaderValue::from_bytes(location.as_bytes())) {
-        (Ok(status), Ok(location)) if !host.is_empty() => Ok(RedirectResponse { status, location }),
+        (Ok(status), Ok(location)) => Ok(RedirectResponse { status, location }),
         _ => Err(RewriteError::Invalid(location)),
     }
 }

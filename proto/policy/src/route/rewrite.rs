@@ -23,6 +23,9 @@ pub enum RewriteError {
     /// A captured part of the path would lead out of the directory that the route names.
     #[error("the rewritten path would have a dot segment")]
     Traversal,
+    /// A redirect keeps the request's host, but that has none.
+    #[error("the route redirects to the request's host, but the request has no valid Host header")]
+    NoHost,
 }
 
 impl RewriteError {
@@ -31,6 +34,7 @@ impl RewriteError {
         match self {
             Self::Invalid(_) => ReasonCode::RewriteFailed,
             Self::Traversal => ReasonCode::BadPath,
+            Self::NoHost => ReasonCode::BadRequest,
         }
     }
 }

@@ -361,7 +361,7 @@ fn redirects_have_the_expected_location_and_status() {
         .match_request(&parts)
         .unwrap()
         .redirect(&parts);
-    assert_eq!(nowhere.unwrap_err().reason().as_str(), "rewrite-failed");
+    assert_eq!(nowhere.unwrap_err().reason().as_str(), "bad-request");
 }
 
 #[test]
