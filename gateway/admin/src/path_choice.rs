@@ -103,7 +103,7 @@ pub(crate) fn format_rate(bytes_per_second: u64) -> String {
 fn explain_default(report: &PathChoiceReport) -> &'static str {
     let default = report.candidates.iter().find(|path| path.role == CandidateRole::Default);
     match default.map(|path| (path.id.route, path.is_preferred)) {
-        None => "no path is measured: the peer does not respond, or runs an earlier release",
+        None => "this gateway measures no path: none works, or the peer runs an earlier release",
         Some((LinkPathRoute::Udp { .. }, true)) => "UDP in a preferred network",
         Some((LinkPathRoute::Udp { .. }, false)) => "UDP to each gateway's first working address",
         Some((LinkPathRoute::Tcp(_), _)) => "TCP, because no UDP path works",
