@@ -124,6 +124,8 @@ pub(crate) struct PeerConnection {
     suspect: watch::Sender<bool>,
     /// When it last stopped being suspect.
     recovered_at: Mutex<Option<Instant>>,
+    /// When it last passed [`Self::has_just_responded`].
+    responded_at: Mutex<Option<Instant>>,
     /// The last stream could not be opened because of the stream limit.
     at_stream_limit: AtomicBool,
     /// Its dial has timed out without the reply to the hello. It stays suspect until that arrives.
@@ -215,6 +217,7 @@ impl PeerConnection {
             liveness: Mutex::new(liveness),
             suspect: watch::Sender::new(false),
             recovered_at: Mutex::new(None),
+            responded_at: Mutex::new(None),
             at_stream_limit: AtomicBool::new(false),
             lacks_hello_reply: AtomicBool::new(false),
             superseded: AtomicBool::new(false),

@@ -11,6 +11,7 @@ import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+import cut_off
 import denials
 import federation
 import generated
@@ -24,10 +25,11 @@ from system import Failure, run
 
 TIMEOUT_SECONDS = 900
 SCENARIOS = path_choice.SCENARIOS | federation.SCENARIOS | sharing.SCENARIOS | denials.SCENARIOS
-SCENARIOS |= stalled.SCENARIOS | outage_calls.SCENARIOS
+SCENARIOS |= stalled.SCENARIOS | outage_calls.SCENARIOS | cut_off.SCENARIOS
 SCENARIOS["members"] = members.test
 SILENCE = "silence-"
-UNTIMED = ("stable", "denial")
+UNTIMED = ("stable", "denial", "cut-off")
+DENIALS = [*denials.SCENARIOS, *cut_off.SCENARIOS]
 PASSED_VARIABLES = ("PATH", "CAUSEWAY_LOG", "SOCKET_BUFFERS")
 
 
@@ -74,7 +76,7 @@ def run_isolated(scenario: str) -> bool:
 
 
 def main() -> int:
-    names = ", ".join(name for name in SCENARIOS if name not in denials.SCENARIOS)
+    names = ", ".join(name for name in SCENARIOS if name not in DENIALS)
     parser = argparse.ArgumentParser(prog="tests/networks/run")
     parser.add_argument("scenario", nargs="*", help=f"a seed, or one of {names} [default: paths]")
     parser.add_argument("--random", type=int, default=0, metavar="N", help="run N random seeds")
@@ -90,7 +92,7 @@ def main() -> int:
             parser.error(f"unknown scenario {name}, expected a seed or one of: {names}")
     seeds = [str(random.getrandbits(24)) for _ in range(args.random)]
     seeds += [f"{SILENCE}{random.getrandbits(24)}" for _ in range(args.silence)]
-    named = args.scenario + (list(denials.SCENARIOS) if args.denials else [])
+    named = args.scenario + (DENIALS if args.denials else [])
     scenarios = named + seeds or list(path_choice.SCENARIOS)
     # these compare rates, which other scenarios would disturb
     timed = [name for name in scenarios if not is_seed(name) and not name.startswith(UNTIMED)]

@@ -13,6 +13,7 @@ from signal import SIGCONT, SIGSTOP
 from threading import Thread
 
 from cluster import Cluster
+from cut_off import end_lease
 from line import Line
 from sites import Site
 from system import expect, inside, new_socket, run, wait_for
@@ -173,6 +174,15 @@ def expect_refusal_during_drain(client: Member, server: Member) -> None:
     wait_for("the member is back", partial(expect_addresses, client, server))
 
 
+def expect_calls_without_gateways(client: Member, server: Member) -> None:
+    expect_addresses(client, server)
+    end_lease(server.cluster, server.index)
+    [address] = client.resolve(server.name)
+    for _ in range(3):
+        expect(client.call(address)[0] == server.name, "another member has answered")
+        expect(client.call(address, socket.SOCK_DGRAM) == [server.name], "UDP has reached another")
+
+
 def expect_only_member_awaited(client: Member, server: Member, other: Member) -> None:
     """The other host loses its name, so the service stays healthy and lists no member."""
     cluster = server.cluster
@@ -212,3 +222,4 @@ def test() -> None:
     for _ in range(6):
         expect_silence(client, members[2], partial(line.drop, ""), line.repair)
     expect_only_member_awaited(client, *members[2:])
+    expect_calls_without_gateways(client, members[1])

@@ -50,6 +50,8 @@ struct SentView {
     digest: MessageDigest,
     /// Its offers from linked clusters.
     imports: Box<[(ClusterId, ServiceHandle)]>,
+    /// Whether it has the digests of access policies, or silent sidecars that they may restrict.
+    depends_on_policies: bool,
 }
 
 pub(crate) struct SidecarSession<'h> {
@@ -504,10 +506,12 @@ impl<'h> SidecarSession<'h> {
         let offers = merged.view.offers.iter();
         let imports: Box<[_]> =
             offers.filter_map(|offer| Some((offer.cluster.id, offer.handle?))).collect();
+        let depends_on_policies = !imports.is_empty()
+            || merged.view.offers.iter().any(|offer| !offer.listing.silent_sidecars.is_empty());
         let sent = self.sent_services.get(name);
         self.is_demand_outdated |= sent.is_none_or(|sent| sent.imports != imports);
         let digest = self.out.send_changed(merged.view, sent.map(|sent| sent.digest)).await?;
-        self.sent_services.insert(name.clone(), SentView { digest, imports });
+        self.sent_services.insert(name.clone(), SentView { digest, imports, depends_on_policies });
         Ok(())
     }
 

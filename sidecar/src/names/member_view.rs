@@ -1,7 +1,7 @@
 //! Narrows the view of a service to one member. No I/O.
 
 use causeway_model::{ClusterId, EvacuatedShares, Health, MemberName, VipName, WorkloadId};
-use causeway_wire::view::{MemberView, Offer, OfferDnsListing, ServiceView};
+use causeway_wire::view::{MemberView, Offer, OfferDnsListing, ServiceView, SilentSidecar};
 
 /// The full name of a `member` of `offer`.
 pub(super) fn name_in(offer: &Offer, member: &MemberView) -> MemberName {
@@ -47,7 +47,9 @@ impl MemberFilter {
             }
             self.instance = member.endpoint.as_ref().map(|one| one.instance).or(self.instance);
             let has_silent = member.endpoint.is_none() && may_be_silent(self.instance, offer);
-            narrowed.offers.push(Offer { has_silent, ..only(member, offer) });
+            let mut own = Offer { has_silent, ..only(member, offer) };
+            own.listing.silent_sidecars.extend(silent_sidecar(self.instance, offer));
+            narrowed.offers.push(own);
         }
         Some(narrowed)
     }
@@ -67,6 +69,14 @@ fn may_be_silent(instance: Option<WorkloadId>, offer: &Offer) -> bool {
         [] => offer.has_silent,
         silent => instance.is_none_or(|instance| silent.contains(&instance)),
     }
+}
+
+fn silent_sidecar(instance: Option<WorkloadId>, offer: &Offer) -> Option<SilentSidecar> {
+    let mut all = offer.listing.silent_sidecars.iter();
+    let mut silent = all.find(|one| Some(one.endpoint.instance) == instance)?.clone();
+    // the client has chosen it, whatever its health
+    silent.endpoint.health = Health::Healthy;
+    Some(silent)
 }
 
 fn only(member: &MemberView, offer: &Offer) -> Offer {

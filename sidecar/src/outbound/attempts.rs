@@ -6,6 +6,7 @@ use crate::peer::PeerTarget;
 use causeway_balance::EndpointFault;
 use causeway_model::{Backoff, ClusterId, ReasonCode};
 use causeway_wire::CloseCode;
+use causeway_wire::view::EndpointView;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -37,6 +38,8 @@ pub(super) struct AttemptRound {
     pub(super) tried: Vec<PeerTarget>,
     /// The endpoint to use while it is available.
     pub(super) pinned: Option<PeerTarget>,
+    /// Endpoints without a lease that count as listed.
+    pub(super) last_resort: Vec<EndpointView>,
     /// The most informative failure so far.
     pub(super) failure: Option<OutboundError>,
     pub(super) all_absent: bool,
@@ -57,6 +60,7 @@ impl AttemptRound {
             started: 0,
             tried: avoided.to_vec(),
             pinned: None,
+            last_resort: Vec::new(),
             failure: None,
             all_absent: true,
             unreached: Vec::new(),

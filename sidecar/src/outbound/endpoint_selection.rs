@@ -8,6 +8,7 @@ use super::attempts::{
 use super::candidates::{CandidateSelector, OfferCandidate};
 use super::dial::DialPlan;
 use super::error::OutboundError;
+use super::last_resort;
 use super::pool::{PeerPool, PooledCandidate};
 use crate::access_log::AccessLogEntry;
 use crate::load_balancing::{ByteCounting, EndpointPick, LoadBalancers, PortBalancer};
@@ -251,7 +252,8 @@ impl EndpointPicker {
         access: &mut AccessLogEntry,
     ) -> Option<(PeerAccess, EndpointAttempt)> {
         let AttemptRound { balancer, tried, .. } = round;
-        let view = route.view.borrow().clone()?;
+        let mut view = route.view.borrow().clone()?;
+        last_resort::add_endpoints(&mut view, &round.last_resort);
         self.balancers.measure(|| self.pool.peers());
         let rules = self.balancing_rules(route);
         let draw = self.evacuation_draw(&view, round, session, rules);

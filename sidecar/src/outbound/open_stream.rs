@@ -1,5 +1,4 @@
-//! Connects to the picked endpoint and opens a stream on it: sends the header and early data, and
-//! awaits the peer's reply.
+//! Connects to the picked endpoint and opens a stream on it, trying others while that is safe.
 
 use super::abandonment::PendingAttempt;
 use super::attempts::{
@@ -8,30 +7,27 @@ use super::attempts::{
 use super::candidates::CandidateSelector;
 use super::dial::EarlyUse;
 use super::endpoint_selection::{EndpointPicker, PeerAccess};
-use super::error::{
-    OpenAttemptError, OutboundError, connection_lost, is_retryable_refusal, unresponsive,
-};
-use super::opener::{OptimisticData, StreamOpener};
+use super::error::{OpenAttemptError, OutboundError, connection_lost, unresponsive};
+use super::last_resort;
+use super::opener::StreamOpener;
 use super::pool::PeerPool;
 use super::silent_endpoints::{SilentEndpoints, WaitPermit, wait_for_backlog};
 use super::unresponsive_cluster::ClusterFailover;
-use crate::access_log::{AccessLogEntry, AwaitedStep, ByteMeter};
+use crate::access_log::{AccessLogEntry, AwaitedStep};
 use crate::load_balancing::ByteCounting;
 use crate::metrics::CompressionMetrics;
 use crate::peer::{MeshMembership, PeerConnection, PeerTarget, StreamLease, StreamPeer};
 use crate::quic_stream::StreamHalves;
 use crate::routing::OutboundRoute;
-use bytes::Bytes;
 use causeway_balance::EndpointFault;
 use causeway_model::{Locality, ReasonCode, ServiceName, SpiffeId};
 use causeway_runtime::pin_in_place;
-use causeway_transport::{FrameError, close_reason, close_reason_text, is_admission_refusal};
+use causeway_transport::{close_reason, close_reason_text};
 use causeway_wire::Message;
-use causeway_wire::data::{
-    CompressionStart, DataMessage, REQUEST_ACCEPT_DELAY, StreamAnswer, StreamHeader,
-};
-use causeway_wire::view::ServiceView;
-use std::pin::{Pin, pin};
+use causeway_wire::data::{CompressionStart, DataMessage, REQUEST_ACCEPT_DELAY, StreamHeader};
+use causeway_wire::view::{EndpointView, ServiceView};
+use std::ops::ControlFlow;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
@@ -86,11 +82,17 @@ impl StreamConnector {
         access: &mut AccessLogEntry,
     ) -> Result<O::Opened, OutboundError> {
         let mut permit = None;
-        let mut deadline = self.wait_for_endpoints::<O>(route, access, &mut permit).await?;
+        let mut deadline = match has_healthy(route) {
+            true => self.picker.connect_deadline(),
+            false => match Box::pin(self.wait_or_open(opener, route, access, &mut permit)).await? {
+                ControlFlow::Break(opened) => return Ok(opened),
+                ControlFlow::Continue(deadline) => deadline,
+            },
+        };
         let mut round = 0;
         loop {
             let FailedAttempts { failure, retryable, all_absent } =
-                match Box::pin(self.try_endpoints(opener, route, access, deadline)).await {
+                match Box::pin(self.try_endpoints(opener, route, access, deadline, &[])).await {
                     Ok(opened) => return Ok(opened),
                     Err(failed) => failed,
                 };
@@ -113,6 +115,35 @@ impl StreamConnector {
         }
     }
 
+    /// Like [`Self::wait_for_endpoints`], but first opens the stream on a silent endpoint that
+    /// responds.
+    async fn wait_or_open<'a, O: StreamOpener>(
+        &'a self,
+        opener: &mut O,
+        route: &mut OutboundRoute,
+        access: &mut AccessLogEntry,
+        permit: &mut WaitPermit<'a>,
+    ) -> Result<ControlFlow<O::Opened, Instant>, OutboundError> {
+        let responding = last_resort::wait_responding(&self.pool, route.view.clone());
+        let silent = tokio::select! {
+            biased;
+            found = self.wait_for_endpoints::<O>(route, access, permit) => {
+                return found.map(ControlFlow::Continue);
+            }
+            silent = responding => silent,
+        };
+        let deadline = self.picker.connect_deadline();
+        match Box::pin(self.try_endpoints(opener, route, access, deadline, &silent)).await {
+            Ok(opened) => Ok(ControlFlow::Break(opened)),
+            Err(failed) if !failed.retryable || is_final_refusal(&failed.failure) => {
+                Err(failed.failure)
+            }
+            Err(_) => {
+                self.wait_for_endpoints::<O>(route, access, permit).await.map(ControlFlow::Continue)
+            }
+        }
+    }
+
     /// Waits until there is an endpoint to try, and returns the deadline for that.
     async fn wait_for_endpoints<'a, O: StreamOpener>(
         &'a self,
@@ -120,9 +151,7 @@ impl StreamConnector {
         access: &mut AccessLogEntry,
         permit: &mut WaitPermit<'a>,
     ) -> Result<Instant, OutboundError> {
-        let has_healthy =
-            |view: &Arc<ServiceView>| CandidateSelector::has_healthy(view, route.port);
-        if route.view.borrow_and_update().as_ref().is_some_and(has_healthy) {
+        if has_healthy(route) {
             return Ok(self.picker.connect_deadline());
         }
         access.await_step(AwaitedStep::Local(ReasonCode::NoEndpoint));
@@ -143,10 +172,12 @@ impl StreamConnector {
         route: &OutboundRoute,
         access: &mut AccessLogEntry,
         deadline: Instant,
+        last_resort: &[EndpointView],
     ) -> Result<O::Opened, FailedAttempts> {
         let balancer = self.picker.balancer(route);
         let mut round = AttemptRound::new(balancer, opener.avoided(), deadline);
         round.pinned = opener.pinned();
+        round.last_resort = last_resort.to_vec();
         let counting = if O::UDP { ByteCounting::Batched } else { ByteCounting::Live };
         while let Some((peer_access, mut attempt)) =
             self.picker.pick_endpoint(&mut round, opener.session(), counting, route, access)
@@ -342,6 +373,17 @@ impl StreamConnector {
     }
 }
 
+/// Whether waiting would not help. An endpoint that drains may have a successor.
+fn is_final_refusal(failure: &OutboundError) -> bool {
+    matches!(failure, OutboundError::Refused { .. }) && failure.reason() != ReasonCode::Draining
+}
+
+/// Also marks the view as seen.
+fn has_healthy(route: &mut OutboundRoute) -> bool {
+    let has_healthy = |view: &Arc<ServiceView>| CandidateSelector::has_healthy(view, route.port);
+    route.view.borrow_and_update().as_ref().is_some_and(has_healthy)
+}
+
 /// Records that `peer` has accepted a stream that was opened at `began`.
 fn record_acceptance(access: &mut AccessLogEntry, peer: &StreamPeer, began: Instant) {
     if access.peer_description.is_none() {
@@ -488,83 +530,4 @@ fn has_backlog(peer: &Arc<PeerConnection>) -> bool {
 fn deadline_millis(left: Duration) -> u32 {
     // 0 would mean no deadline
     u32::try_from(left.as_millis()).unwrap_or(u32::MAX).max(1)
-}
-
-/// The peer's reply to a stream header.
-type StreamReply = Result<DataMessage, FrameError>;
-
-/// Sends `rest` and further early data until the `reply` arrives. Unsent data stays in `rest`.
-/// Fails if the `attempt` is abandoned while the data is still repeatable.
-pub(super) async fn send_until_reply<D: OptimisticData>(
-    data: &mut D,
-    writer: &mut D::Writer,
-    rest: &mut Vec<Bytes>,
-    mut reply: Pin<&mut impl Future<Output = StreamReply>>,
-    meter: &ByteMeter,
-    attempt: &PendingAttempt<'_>,
-) -> Result<StreamReply, OpenAttemptError> {
-    // a peer that stopped reading still sends a reply with the reason
-    let mut peer_reading = true;
-    loop {
-        let wanted = peer_reading && rest.is_empty();
-        let is_repeatable = data.is_repeatable();
-        tokio::select! {
-            biased;
-            reading = D::write(writer, rest), if peer_reading && !wanted => peer_reading = reading,
-            reply = &mut reply => return Ok(reply),
-            // before the read, because more data can make the attempt unrepeatable
-            error = attempt.wait_abandoned(), if is_repeatable => return Err(error),
-            chunks = data.read(meter, wanted) => rest.extend(chunks?),
-        }
-        if rest.is_empty() {
-            data.finish_if_complete(writer);
-        }
-    }
-}
-
-/// The stream header, followed by what earlier attempts have `sent`.
-pub(super) fn first_frames(
-    peer: &StreamPeer,
-    header: &StreamHeader,
-    sent: &[Bytes],
-) -> Result<Vec<Bytes>, OpenAttemptError> {
-    let header =
-        DataMessage::from(header.clone()).to_frame().map_err(|error| OpenAttemptError {
-            failure: connection_lost(peer, error.reason(), error.to_string()),
-            retryable: true,
-        })?;
-    Ok(std::iter::once(header).chain(sent.iter().cloned()).collect())
-}
-
-/// Converts the peer's reply to the attempt's result. `retryable` is whether the data sent so far
-/// is safe to resend.
-pub(crate) fn check_reply(
-    peer: &StreamPeer,
-    reply: StreamReply,
-    retryable: bool,
-) -> Result<(), OpenAttemptError> {
-    match reply {
-        Ok(DataMessage::Answer(StreamAnswer::Accepted)) => Ok(()),
-        Ok(DataMessage::Answer(StreamAnswer::Refused(code))) => {
-            let code = u64::from(code);
-            let failure = OutboundError::Refused { endpoint: peer.to_string(), code };
-            Err(OpenAttemptError { failure, retryable: is_retryable_refusal(code) })
-        }
-        Ok(DataMessage::Backlog(_)) => {
-            let failure = OutboundError::Backlog { endpoint: peer.to_string() };
-            Err(OpenAttemptError { failure, retryable: true })
-        }
-        Ok(other) => {
-            let text = format!("unexpected message {} instead of a stream reply", other.kind());
-            let failure = connection_lost(peer, ReasonCode::ProtocolViolation, text);
-            Err(OpenAttemptError { failure, retryable })
-        }
-        Err(FrameError::EarlyDataRejected) => Err(unresponsive(peer)),
-        // unless the peer never admitted the connection, the application may have received the data
-        Err(error) => Err(OpenAttemptError {
-            failure: connection_lost(peer, error.reason(), error.to_string()),
-            retryable: retryable
-                || matches!(&error, FrameError::Connection(end) if is_admission_refusal(end)),
-        }),
-    }
 }

@@ -19,6 +19,9 @@ const SUSPECT_LIVENESS_INTERVAL: Duration = Duration::from_millis(100);
 const OUTAGE_KEEP_ALIVE: Duration = Duration::from_secs(1);
 /// How long a peer without a lease may take to respond, beyond two round trips.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(200);
+/// How often that is checked while a call waits for it, and how long a response counts.
+const RESPONSE_POLL_INTERVAL: Duration = Duration::from_millis(5);
+const RESPONSE_TTL: Duration = Duration::from_secs(1);
 /// How long a peer may need after a silence to reach its gateways and be listed again.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -168,5 +171,25 @@ impl PeerConnection {
         self.send_keep_alive();
         sleep(RESPONSE_TIMEOUT + self.connection.rtt() * 2).await;
         self.received() != received
+    }
+
+    /// The same for a call that waits: it ends with the response, and a recent one counts.
+    pub(crate) async fn has_just_responded(self: &Arc<Self>) -> bool {
+        if self.responded_at.lock().is_some_and(|at| at.elapsed() < RESPONSE_TTL) {
+            return true;
+        }
+        // only an active connection becomes suspect soon
+        let _active = self.lease();
+        let received = self.received();
+        let deadline = Instant::now() + RESPONSE_TIMEOUT + self.connection.rtt() * 2;
+        self.send_keep_alive();
+        while self.received() == received {
+            if Instant::now() >= deadline {
+                return false;
+            }
+            sleep(RESPONSE_POLL_INTERVAL).await;
+        }
+        *self.responded_at.lock() = Some(Instant::now());
+        true
     }
 }

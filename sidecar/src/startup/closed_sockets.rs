@@ -7,6 +7,7 @@ mod member_outage;
 
 use crate::config::SidecarConfig;
 use crate::names::ServiceWatch;
+use crate::outbound::{PeerPool, last_resort};
 use crate::socket_ownership::SocketOwnership;
 use causeway_capture::{CaptureMode, ClosedSet, ClosedSockets, SilentAddress};
 use causeway_control::ControlClient;
@@ -17,7 +18,7 @@ use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// Keeps the kernel's set up to date. Clones share state.
@@ -35,6 +36,8 @@ struct ClosedSocketState {
     /// By subscription, because one name can have two for a moment.
     members: BTreeMap<u64, (Vip, MemberOutage)>,
     next_id: u64,
+    /// Shows whether a silent member responds. Weak, because its connections refer to this state.
+    pool: Weak<PeerPool>,
 }
 
 struct ConnectFilterSets {
@@ -65,10 +68,13 @@ impl ClosedSocketUpdater {
             pods: None,
             members: BTreeMap::new(),
             next_id: 0,
+            pool: Weak::new(),
         }))))
     }
 
-    pub(super) async fn follow_pods(self, control: ControlClient) {
+    pub(super) async fn follow_pods(self, control: ControlClient, pool: PeerPool) {
+        let pool = Arc::new(pool);
+        self.0.lock().pool = Arc::downgrade(&pool);
         let ownership = self.0.lock().ownership.clone();
         if ownership.acquired(&CancellationToken::new()).await {
             let mut sources = self.0.lock();
@@ -97,10 +103,16 @@ impl ClosedSocketUpdater {
             loop {
                 tokio::select! {
                     () = stop.cancelled() => break,
-                    changed = view.changed() => if changed.is_err() { break },
+                    due = last_resort::wait_for_next_check(&mut view) => if due.is_err() { break },
                     () = member.outages.expired() => {}
                 }
-                shared.lock().set_member(&mut member, view.borrow_and_update().as_deref());
+                let pool = shared.lock().pool.upgrade();
+                let responds = match pool {
+                    Some(pool) => !last_resort::responding(&pool, &mut view).await.is_empty(),
+                    None => false,
+                };
+                let unserved = view.borrow().clone().filter(|_| !responds);
+                shared.lock().set_member(&mut member, unserved.as_deref());
             }
             shared.lock().set_member(&mut member, None);
         });

@@ -77,11 +77,11 @@ impl DataPathBuilder<'_> {
         self.tasks.spawn_critical("trust", trust.clone().run(self.tasks.token()));
         let app = AppConnector::new(self.config);
         let checked = self.check_health(&app, all);
-        self.exchange_closed_ports(&app);
         let spare = SpareWindows::new(&self.config.transport);
         all.registry(|registry| spare.bulk.register(registry));
         let routing = self.routing(&discovery);
         let outbound = self.outbound(&membership, spare.clone(), Arc::clone(&routing));
+        self.exchange_closed_ports(&app, &outbound);
         let assigned =
             listeners.ingress.as_ref().filter(|ingress| ingress.settings.from_controller);
 
@@ -184,14 +184,14 @@ impl DataPathBuilder<'_> {
             .spawn("assigned ingress", self.tasks.token().run_until_cancelled_owned(run).map(drop));
     }
 
-    fn exchange_closed_ports(&self, app: &AppConnector) {
+    fn exchange_closed_ports(&self, app: &AppConnector, outbound: &OutboundComponents) {
         if app.reports_closed_ports {
             let report = app.closed_ports.clone().report(self.control.clone());
             let report = self.tasks.token().run_until_cancelled_owned(report);
             self.tasks.spawn("own closed ports", report.map(drop));
         }
         if let Some(filter) = self.closed_sockets.clone() {
-            let follow = filter.follow_pods(self.control.clone());
+            let follow = filter.follow_pods(self.control.clone(), outbound.pool.clone());
             let follow = self.tasks.token().run_until_cancelled_owned(follow);
             self.tasks.spawn("closed ports of pods", follow.map(drop));
         }

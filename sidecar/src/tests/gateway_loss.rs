@@ -1,9 +1,10 @@
-//! A client that has lost its gateways, which tell the server that it is gone.
+//! A client or a server that has lost its gateways, while the other still has them.
 
 use super::mesh::{Pair, SOON, WINDOW, ask, echo, pair_limited, until};
 use crate::metrics::TrafficDirection::Inbound;
 use crate::peer::{PeerConnection, PeerTarget};
 use causeway_model::WorkloadId;
+use causeway_wire::view::SilentSidecar;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::AsyncReadExt;
@@ -83,4 +84,28 @@ async fn a_client_that_does_not_respond_directly_is_gone() {
     pair.client.overlay.remove_direct(WorkloadId(2));
     lose_gateways(&pair).await;
     pair.server.ended(Inbound, "instance-gone", 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_server_without_a_lease_gets_calls_unless_it_could_miss_a_policy() {
+    let (pair, _tcp) = connected().await;
+    let report = |is_restricted| {
+        let mut offer = pair.cluster.offer("pay");
+        (offer.healthy, offer.total) = (0, 0);
+        // the client has no connection to the others
+        let silent = |id| SilentSidecar { endpoint: pair.cluster.endpoint(id), is_restricted };
+        offer.listing.silent_sidecars = (2..8).map(silent).collect();
+        pair.client.learns(vec![offer]);
+    };
+    pair.forwarder.lose(pair.server.overlay.local_addr());
+    report(false);
+    for _ in 0..10 {
+        assert_eq!(ask(pair.listen, b"one").await.unwrap(), b"=one");
+    }
+    report(true);
+    assert!(ask(pair.listen, b"two").await.is_err());
+
+    pair.forwarder.lose(pair.client.overlay.local_addr());
+    until("the loss", || !pair.client.overlay.has_live_gateway()).await;
+    assert_eq!(ask(pair.listen, b"three").await.unwrap(), b"=three");
 }

@@ -4,6 +4,7 @@ The path of each request names its cell. The server's own request log shows what
 packet capture shows what crossed the network in plaintext.
 """
 
+import json
 import re
 from collections import Counter
 from collections.abc import Callable
@@ -76,6 +77,10 @@ class Matrix:
     def is_any_way_served(self, client: Workload) -> bool:
         return any(call.served for call in self.call_all("control", [client]).values())
 
+    def has_lease(self) -> bool:
+        listed = json.loads(self.test.release.causeway("workloads", "-o", "json", check=True))
+        return any(f"db.{self.ns.name}" in it["services"] for it in listed)
+
     def attempt(self, state: str) -> None:
         calls = self.call_all(f"denied/{state}", [*self.denied, self.new[state]])
         self.outcomes.update(call.outcome for call in calls.values())
@@ -104,7 +109,7 @@ def no_gateways(cells: Matrix, state: str, both_ways: bool = True) -> None:
 
 def server_first(cells: Matrix, state: str) -> None:
     with port_blocked([cells.server.address], OVERLAY_PORT, both_ways=True):
-        # The clients learn that the server is silent, and nobody can tell them otherwise later.
+        # It could miss a change of its policy, until its clients lose the gateways too.
         wait_for("the server is avoided", lambda: not cells.is_any_way_served(cells.allowed))
         no_gateways(cells, state)
 
@@ -168,6 +173,10 @@ def matrix(test: Trial) -> None:
     cells = Matrix(test, list(states))
     with packet_capture(capture):
         cells.control("without a policy", [cells.allowed, *cells.denied])
+        with port_blocked([cells.server.address], OVERLAY_PORT, both_ways=True):
+            wait_for("the server loses its lease", lambda: not cells.has_lease())
+            cells.control("while the server has no gateways", [cells.allowed])
+        wait_for("the server has a lease again", cells.has_lease)
         cells.ns.allow("db", "friend")
         wait_for("the policy applies", lambda: cells.known.outcomes("db") == DENIED, 30)
         for name, state in states.items():

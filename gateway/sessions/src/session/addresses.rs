@@ -4,6 +4,7 @@ use super::SidecarSession;
 use crate::stream::SidecarSessionError;
 use causeway_gateway_state::{ChangeTopic, PlatformView};
 use causeway_inventory::InventoryChange;
+use causeway_wire::addresses::AddressAnswer;
 use causeway_wire::control::{ADDRESSES, MEMBER_NAMES, ToSidecar};
 use std::sync::Arc;
 
@@ -76,6 +77,11 @@ fn remove_newer_fields(message: &mut ToSidecar) {
     match message {
         ToSidecar::Placement(placement) => placement.member_of.clear(),
         ToSidecar::Summary(update) => update.restricted_udp = None,
+        ToSidecar::AddressIs(is) => {
+            if let AddressAnswer::Instance { silent, .. } = &mut is.answer {
+                *silent = None;
+            }
+        }
         _ => {}
     }
 }

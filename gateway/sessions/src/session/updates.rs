@@ -70,11 +70,9 @@ impl SidecarSession<'_> {
             CatalogPart::Gateways => self.send_cluster().await,
             CatalogPart::Policies => {
                 self.send_access_policies().await?;
-                // Views with several offers have the digests of their policies.
-                let imported =
-                    self.sent_services.iter().filter(|(_, sent)| !sent.imports.is_empty());
-                let imported = imported.map(|(name, _)| name.clone()).collect();
-                self.send_services(imported).await?;
+                let affected =
+                    self.sent_services.iter().filter(|(_, sent)| sent.depends_on_policies);
+                self.send_services(affected.map(|(name, _)| name.clone()).collect()).await?;
                 self.send_addresses(&InventoryChange { is_global: true, ..Default::default() })
                     .await
             }

@@ -40,7 +40,7 @@ impl Sidecar {
             ToSidecar::AddressIs(is) => Some(is.answer),
             _ => None,
         };
-        let AddressAnswer::Instance { target, endpoint } = self.receive(pick).await else {
+        let AddressAnswer::Instance { target, endpoint, .. } = self.receive(pick).await else {
             return None;
         };
         Some((target.identity.path().to_owned(), endpoint.map(|endpoint| endpoint.instance)))

@@ -64,6 +64,8 @@ struct TrackedWorkload {
     is_dead: bool,
     /// While it is absent, they count in [`DeathTracker::silent`].
     services: Box<[LastKnownEndpointHealth]>,
+    /// Its last row, until the wait for it ends.
+    row: Option<Arc<WorkloadRow>>,
     /// From the time of its lease. NAT or a firewall may refuse datagrams for an open port.
     observed: LivenessCheck,
     /// Hashes of its identity and of its key, each with its own IP address.
@@ -83,6 +85,8 @@ pub(super) struct DeathTracker {
     /// Addresses that refuse datagrams for a live workload. They do not answer every check.
     refusing_hosts: HashMap<IpAddr, WorkloadId>,
     silent: LeaseExpiredEndpointIndex,
+    /// The last workload at each address that has fallen silent.
+    silent_at: HashMap<IpAddr, WorkloadId>,
     hasher: RandomState,
     schedule: BTreeSet<(Instant, WorkloadId)>,
 }
@@ -93,7 +97,7 @@ impl DeathTracker {
     }
 
     /// Records a new or changed row of a workload with a lease.
-    pub(super) fn handle_present(&mut self, now: Instant, row: &WorkloadRow) {
+    pub(super) fn handle_present(&mut self, now: Instant, row: &Arc<WorkloadRow>) {
         let ip = row.overlay.first().map(SocketAddr::ip);
         let key = self.hasher.hash_one((row.svid_key, ip));
         let tracked = self.workloads.entry(row.workload).or_insert_with(|| {
@@ -107,6 +111,7 @@ impl DeathTracker {
                 is_deregistered: false,
                 is_dead: false,
                 services: Box::default(),
+                row: None,
                 observed: LivenessCheck::default(),
                 identity: self.hasher.hash_one((&row.identity, ip)),
                 key,
@@ -120,7 +125,9 @@ impl DeathTracker {
             tracked.is_deregistered = false;
             tracked.is_dead = false;
             self.silent.remove(row.workload, &tracked.services);
+            forget_addresses(&mut self.silent_at, tracked.row.as_deref());
         }
+        tracked.row = Some(Arc::clone(row));
         tracked.services = LastKnownEndpointHealth::all_of(row);
         self.check_at(now, row.workload);
     }
@@ -136,6 +143,8 @@ impl DeathTracker {
         let Some(tracked) = self.workloads.get_mut(&workload) else { return };
         if std::mem::take(&mut tracked.is_present) {
             self.silent.add(workload, &tracked.services);
+            let addresses = tracked.row.iter().flat_map(|row| row.addresses());
+            self.silent_at.extend(addresses.map(|ip| (ip, workload)));
         }
         tracked.since = now;
         self.check_at(now, workload);
@@ -157,6 +166,23 @@ impl DeathTracker {
         all.take(MAX_MEMBERS).copied().collect()
     }
 
+    /// The last rows of those.
+    pub(super) fn silent_rows(
+        &self,
+        service: &ServiceName,
+    ) -> impl Iterator<Item = &Arc<WorkloadRow>> {
+        self.silent_endpoints(service).into_iter().filter_map(|workload| self.last_row(workload))
+    }
+
+    /// The last row of the silent workload that has claimed `ip`.
+    pub(super) fn silent_row_at(&self, ip: IpAddr) -> Option<&Arc<WorkloadRow>> {
+        self.last_row(*self.silent_at.get(&ip)?)
+    }
+
+    fn last_row(&self, workload: WorkloadId) -> Option<&Arc<WorkloadRow>> {
+        self.workloads.get(&workload)?.row.as_ref()
+    }
+
     /// Stops waiting for `workload` if it is dead or has been silent for long. Then returns its
     /// services.
     fn end_wait(&mut self, now: Instant, workload: WorkloadId) -> Vec<LastKnownEndpointHealth> {
@@ -165,6 +191,7 @@ impl DeathTracker {
             return Vec::new();
         }
         self.silent.remove(workload, &tracked.services);
+        forget_addresses(&mut self.silent_at, tracked.row.take().as_deref());
         std::mem::take(&mut tracked.services).into()
     }
 
@@ -177,8 +204,7 @@ impl DeathTracker {
         while self.next_due()? <= now {
             let (_, workload) = self.schedule.pop_first()?;
             let tracked = self.workloads.get(&workload)?;
-            if tracked.is_present || now < tracked.since + RETENTION || !tracked.services.is_empty()
-            {
+            if tracked.is_present || now < tracked.since + RETENTION || tracked.row.is_some() {
                 return Some((workload, tracked.observed.clone()));
             }
             self.refusing_hosts.retain(|_, example| *example != workload);
@@ -267,5 +293,14 @@ impl DeathTracker {
         let Some(tracked) = self.workloads.get_mut(&workload) else { return };
         self.schedule.remove(&(std::mem::replace(&mut tracked.check_at, at), workload));
         self.schedule.insert((at, workload));
+    }
+}
+
+fn forget_addresses(silent_at: &mut HashMap<IpAddr, WorkloadId>, row: Option<&WorkloadRow>) {
+    let Some(row) = row else { return };
+    for ip in row.addresses() {
+        if silent_at.get(&ip) == Some(&row.workload) {
+            silent_at.remove(&ip);
+        }
     }
 }

@@ -68,7 +68,7 @@ impl PlatformState {
 }
 
 /// Replicas share an identity, and may swap their addresses before the platform reports that.
-fn runs_in(row: &WorkloadRow, instance: &NamedInstance) -> bool {
+pub(super) fn runs_in(row: &WorkloadRow, instance: &NamedInstance) -> bool {
     row.identity == instance.identity
         && row.instance.is_none_or(|digest| digest == InstanceDigest::of(&instance.name))
 }

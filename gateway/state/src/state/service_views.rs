@@ -8,6 +8,7 @@ mod listing;
 mod platform_answers;
 mod platform_rules;
 mod scan;
+mod silent_sidecars;
 
 pub use platform_answers::PlatformView;
 
@@ -121,12 +122,18 @@ impl ServiceViews {
                     is_unreachable: peer.imports.is_unreachable(),
                     ..peer.endpoints.listing(handle)
                 },
-                None => self.own_listing(&ListingSources {
-                    name,
-                    presence: sources.presence,
-                    platform: platform.platform.as_ref(),
-                    keys: &keys,
-                }),
+                None => {
+                    let platform = platform.platform.as_ref();
+                    let own =
+                        ListingSources { name, presence: sources.presence, platform, keys: &keys };
+                    let mut listing = self.own_listing(&own);
+                    if offer.healthy == 0 || !listing.silent_endpoints.is_empty() {
+                        let deaths = self.workloads.deaths.lock();
+                        listing.silent_sidecars =
+                            silent_sidecars::of_service(&deaths, &catalog, &own, rules.as_ref());
+                    }
+                    listing
+                }
             };
         }
         limit_names(&mut merged.view);

@@ -70,6 +70,7 @@ pub(crate) fn messages() -> Examples<LinkMessage> {
                     silent_endpoints: vec![causeway_model::WorkloadId(9)],
                     is_unreachable: false,
                     is_denied: false,
+                    silent_sidecars: Vec::new(),
                     addressing: causeway_model::ServiceAddressing::Headless,
                     named_ports: vec![("pg".parse().unwrap(), causeway_model::PortKey::tcp(5432))],
                     members: vec![MemberView {

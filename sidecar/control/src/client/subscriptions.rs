@@ -298,16 +298,13 @@ struct ServiceReports {
     reports: Vec<ServiceReport>,
     /// When a report newer than the lost gateway's first arrived.
     replaced_since: Option<Instant>,
-    /// The latest report with a healthy endpoint in this cluster.
-    last_healthy: Option<Arc<ServiceView>>,
 }
 
 impl ServiceReports {
     /// Starts with cached data, which the first report replaces.
     fn from_cache(view: Arc<ServiceView>) -> Self {
-        let last_healthy = has_local_healthy(&view).then(|| Arc::clone(&view));
         let report = ServiceReport { gateway: NodeId::ANY, lost: true, view };
-        Self { reports: vec![report], replaced_since: None, last_healthy }
+        Self { reports: vec![report], replaced_since: None }
     }
 
     /// Records a report from a connected gateway.
@@ -317,9 +314,6 @@ impl ServiceReports {
         });
         if self.has_lost_report() {
             self.replaced_since.get_or_insert(now);
-        }
-        if has_local_healthy(&view) {
-            self.last_healthy = Some(Arc::clone(&view));
         }
         self.reports.push(ServiceReport { gateway, lost: false, view });
     }
@@ -336,12 +330,7 @@ impl ServiceReports {
             self.reports.retain(|report| !report.lost);
             self.replaced_since = None;
         }
-        for report in &mut self.reports {
-            report.lost = true;
-            if let Some(earlier) = &self.last_healthy {
-                restore_silent_endpoints(&mut report.view, earlier);
-            }
-        }
+        self.reports.iter_mut().for_each(|report| report.lost = true);
     }
 
     /// Drops a lost gateway's report after the grace period. Returns whether it did.
@@ -400,26 +389,6 @@ impl ServiceReports {
             (Some(live), Some(lost)) if live.healthy == 0 && lost.healthy > 0 => Some(lost),
             (live, lost) => live.or(lost),
         }
-    }
-}
-
-fn local_offer(view: &ServiceView) -> Option<&Offer> {
-    view.offers.iter().find(|offer| offer.handle.is_none())
-}
-
-fn has_local_healthy(view: &ServiceView) -> bool {
-    local_offer(view).is_some_and(|offer| offer.healthy > 0)
-}
-
-/// Uses the `earlier` offer of this cluster if its endpoints have all fallen silent since. No
-/// gateway is left to report their return, and they may only have lost the gateways first.
-fn restore_silent_endpoints(view: &mut Arc<ServiceView>, earlier: &ServiceView) {
-    let is_silent =
-        |offer: &Offer| offer.handle.is_none() && offer.has_silent && !offer.listing.is_denied;
-    if let Some(index) = view.offers.iter().position(is_silent)
-        && let Some(offer) = local_offer(earlier)
-    {
-        Arc::make_mut(view).offers[index].clone_from(offer);
     }
 }
 

@@ -4,7 +4,7 @@ use crate::routing::{DialedAddress, OutboundRoute};
 use causeway_control::{AddressWatch, ControlClient, ServiceSubscription};
 use causeway_model::{ClusterFacts, PortKey};
 use causeway_wire::addresses::{AddressAnswer, InstanceTarget};
-use causeway_wire::view::{EndpointView, Offer, ServiceView};
+use causeway_wire::view::{Offer, OfferDnsListing, ServiceView};
 use std::sync::Arc;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
@@ -32,8 +32,8 @@ impl AddressRoute {
                 view = subscription.receiver();
                 (name.clone(), *port, Some(subscription))
             }
-            AddressAnswer::Instance { target, endpoint } => {
-                instance_view.send_replace(view_of(control.cluster(), target, endpoint.as_ref()));
+            AddressAnswer::Instance { target, .. } => {
+                instance_view.send_replace(view_of(control.cluster(), target, &answer));
                 let subscription = target.has_routes.then(|| control.subscribe(&target.service));
                 (target.service.clone(), target.port.port, subscription)
             }
@@ -76,16 +76,8 @@ impl AddressRoute {
             let Some(now) = self.updates.borrow_and_update().clone() else { continue };
             let mut is_same = now == self.answer;
             if let AddressAnswer::Instance { target: own, .. } = &*self.answer {
-                let endpoint = match &*now {
-                    AddressAnswer::Instance { target, endpoint }
-                        if target.identity == own.identity =>
-                    {
-                        is_same = target == own;
-                        endpoint.as_ref()
-                    }
-                    _ => None,
-                };
-                self.instance_view.send_replace(view_of(control.cluster(), own, endpoint));
+                is_same = matches!(&*now, AddressAnswer::Instance { target, .. } if target == own);
+                self.instance_view.send_replace(view_of(control.cluster(), own, &now));
             }
             if let Some(dialed) = self.route.dialed.as_ref()
                 && !is_same
@@ -98,11 +90,20 @@ impl AddressRoute {
     }
 }
 
+/// A view of `target`, with the sidecar in `answer` if that has its identity.
 fn view_of(
     cluster: ClusterFacts,
     target: &InstanceTarget,
-    endpoint: Option<&EndpointView>,
+    answer: &AddressAnswer,
 ) -> Option<Arc<ServiceView>> {
+    let (endpoint, silent) = match answer {
+        AddressAnswer::Instance { target: now, endpoint, silent }
+            if now.identity == target.identity =>
+        {
+            (endpoint.as_ref(), silent.clone())
+        }
+        _ => (None, None),
+    };
     let offer = Offer {
         cluster,
         handle: None,
@@ -116,7 +117,10 @@ fn view_of(
         policy_digest: None,
         has_silent: false,
         scope: Default::default(),
-        listing: Default::default(),
+        listing: OfferDnsListing {
+            silent_sidecars: silent.into_iter().collect(),
+            ..Default::default()
+        },
     };
     Some(Arc::new(ServiceView { name: target.service.clone(), offers: vec![offer] }))
 }

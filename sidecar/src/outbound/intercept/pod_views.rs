@@ -110,6 +110,7 @@ fn restrict_to_endpoint(view: &ServiceView, endpoint: Option<EndpointView>) -> A
         offer.endpoints = endpoint.iter().cloned().collect();
         offer.healthy = u32::from(endpoint.is_some());
         offer.total = u32::from(endpoint.is_some());
+        offer.listing.silent_sidecars.clear();
     }
     Arc::new(view)
 }

@@ -32,7 +32,7 @@ fn row(id: u64, key: u8, observed: &LivenessCheck) -> WorkloadRow {
 }
 
 fn attach(tracker: &mut DeathTracker, now: Instant, id: u64, key: u8, observed: LivenessCheck) {
-    let row = row(id, key, &observed);
+    let row = Arc::new(row(id, key, &observed));
     tracker.handle_present(now, &row);
     assert_eq!(tracker.handle_observation(now, row.workload, observed), None);
 }
@@ -117,8 +117,30 @@ fn an_unhealthy_endpoint_is_awaited_only_as_a_member() {
     let mut tracker = DeathTracker::default();
     let mut row = row(1, 1, &at_port(7, false));
     row.services[0].health = Health::Unhealthy;
+    let row = Arc::new(row);
     tracker.handle_present(Instant::now(), &row);
     tracker.handle_absent(Instant::now(), SILENT);
     assert!(!tracker.has_silent(&row.services[0].name));
     assert_eq!(tracker.silent_endpoints(&row.services[0].name), [SILENT]);
+}
+
+#[test]
+fn the_last_row_is_kept_until_the_workload_returns_or_the_wait_ends() {
+    let now = Instant::now();
+    let name = "pay.shop".parse().unwrap();
+    let kept = |tracker: &DeathTracker| {
+        let at_address = tracker.silent_row_at([127, 0, 0, 1].into());
+        (tracker.silent_rows(&name).count(), at_address.map(|row| row.workload))
+    };
+    let mut tracker = silent(now, at_port(7, false));
+    assert_eq!(kept(&tracker), (1, Some(SILENT)));
+    attach(&mut tracker, now, 1, 1, at_port(7, false));
+    assert_eq!(kept(&tracker), (0, None));
+
+    tracker.handle_absent(now, SILENT);
+    tracker.end_wait(now + MAX_SILENT_WAIT / 2, SILENT);
+    assert_eq!(kept(&tracker), (1, Some(SILENT)));
+    tracker.end_wait(now + MAX_SILENT_WAIT, SILENT);
+    assert_eq!(kept(&tracker), (0, None));
+    assert!(tracker.silent_at.is_empty());
 }

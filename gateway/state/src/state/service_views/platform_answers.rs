@@ -1,9 +1,9 @@
 //! Answers a sidecar's questions about addresses.
 
-use super::{ServiceViews, endpoint_views};
-use crate::state::ClusterReplica;
+use super::{ServiceViews, endpoint_views, silent_sidecars};
 use crate::state::assignments::AssignmentTable;
-use crate::state::platform::PlatformState;
+use crate::state::platform::{PlatformState, runs_in};
+use crate::state::{ClusterReplica, LiveWorkloads};
 use causeway_catalog::Catalog;
 use causeway_inventory::{AddressOwners, NamedInstance, NetworkAccess};
 use causeway_model::{
@@ -14,6 +14,7 @@ use causeway_wire::addresses::{
     AddressAnswer, AddressListing, AddressQuery, AddressSummary, InstanceTarget, Placement,
 };
 use causeway_wire::control::{AssignedPort, MAX_SERVED};
+use causeway_wire::view::SilentSidecar;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -22,6 +23,7 @@ use std::time::Instant;
 /// The platform as one sidecar sees it.
 pub struct PlatformView<'a> {
     replica: &'a ClusterReplica,
+    workloads: &'a LiveWorkloads,
     presence: &'a PresenceTracker,
     assignments: &'a AssignmentTable,
     platform: &'a PlatformState,
@@ -49,7 +51,10 @@ impl PlatformView<'_> {
         let catalog = views.replica.catalog();
         let presence = &workloads.presence;
         let assignments = &table.assignments;
-        Some(read(&PlatformView { replica, presence, assignments, platform, catalog, own }))
+        let workloads = &*views.workloads;
+        let view =
+            PlatformView { replica, workloads, presence, assignments, platform, catalog, own };
+        Some(read(&view))
     }
 
     /// The platform's revision.
@@ -136,7 +141,18 @@ impl PlatformView<'_> {
         // A client that dials an instance ignores its readiness.
         let endpoint = row.map(|row| (Health::Healthy, row)).into_iter().collect();
         let endpoint = endpoint_views(&self.replica.cid_keys(&self.catalog), endpoint).pop();
-        AddressAnswer::Instance { target, endpoint }
+        let silent = if row.is_none() { self.silent_sidecar(instance) } else { None };
+        AddressAnswer::Instance { target, endpoint, silent }
+    }
+
+    fn silent_sidecar(&self, instance: &NamedInstance) -> Option<SilentSidecar> {
+        let keys = self.replica.cid_keys(&self.catalog);
+        let deaths = self.workloads.deaths.lock();
+        let addresses = instance.platform.addresses.iter();
+        let mut rows = addresses.filter_map(|ip| deaths.silent_row_at(*ip));
+        let row = rows.find(|row| runs_in(row, instance))?;
+        let inventory = Some(&self.platform.inventory);
+        silent_sidecars::describe(&self.catalog, &keys, inventory, Health::Healthy, row)
     }
 
     /// How to call the application's TCP `port`; `None` if its sidecar cannot accept that.

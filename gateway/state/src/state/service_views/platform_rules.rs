@@ -111,6 +111,25 @@ impl<'a> PlatformRules<'a> {
         endpoints.collect()
     }
 
+    /// Like [`Self::restrict_local`]. Pods that only their own names lead to stay, as unhealthy.
+    pub(super) fn restrict_silent(&self, all: &mut Vec<LocalEndpoint<'_>>) {
+        let instance = |row: &WorkloadRow| self.inventory.confirm(&row.identity, row.addresses());
+        all.retain(|(_, row)| instance(row).is_some() || self.may_call_host(row));
+        let Some(service) = self.inventory.service(self.name) else { return };
+        let candidates = all.iter().map(|&(health, row)| LocalCandidate {
+            instance: instance(row),
+            health,
+            endpoint: row.workload,
+        });
+        let mut selected: Vec<_> = candidates.collect();
+        select_endpoints(self.inventory, service, self.client, &mut selected);
+        for (health, row) in all {
+            if selected.iter().all(|one| one.endpoint != row.workload) {
+                *health = Health::Unhealthy;
+            }
+        }
+    }
+
     /// An endpoint is offered for all ports or none, so all must be allowed.
     fn may_call_host(&self, row: &WorkloadRow) -> bool {
         let Some(egress) = self.egress else { return true };

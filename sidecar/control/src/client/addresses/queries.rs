@@ -24,8 +24,6 @@ struct CachedQuery {
     query: AddressQuery,
     answers: PlatformValue<Arc<AddressAnswer>>,
     best: watch::Sender<Option<Arc<AddressAnswer>>>,
-    /// The latest of those in which an endpoint ran.
-    last_running: Option<Arc<AddressAnswer>>,
     /// Keeps the service that it leads to up to date between connections.
     subscription: Option<ServiceSubscription>,
     used_at: Instant,
@@ -37,6 +35,9 @@ impl CachedQuery {
     /// The newest answer, except that connected gateways decide whether an endpoint runs. That
     /// is liveness, which has no revision.
     fn best_answer(&self) -> Option<&Arc<AddressAnswer>> {
+        let is_running = |answer: &Arc<AddressAnswer>| {
+            matches!(**answer, AddressAnswer::Instance { endpoint: Some(_), .. })
+        };
         let held = self.answers.value()?;
         // A gateway that has just started knows the instances before it knows their sidecars.
         let mut report = self.answers.newest_report(is_running);
@@ -48,22 +49,8 @@ impl CachedQuery {
         Some(report.map_or(held, |(_, answer)| answer))
     }
 
-    /// The last endpoint of the instance that `best` names, if no gateway is left to report its
-    /// return. It may only have lost the gateways first.
-    fn last_endpoint(&self, best: &AddressAnswer) -> Option<&Arc<AddressAnswer>> {
-        let AddressAnswer::Instance { target, endpoint: None } = best else { return None };
-        let earlier = self.last_running.as_ref()?;
-        let AddressAnswer::Instance { target: before, .. } = &**earlier else { return None };
-        // the rest of the target depends on what its sidecar has registered
-        let is_same = before.identity == target.identity && before.port.port == target.port.port;
-        (is_same && self.answers.newest_report(|_| true).is_none()).then_some(earlier)
-    }
-
     fn publish(&mut self, services: &Arc<ServiceCache>) {
-        let best = self.best_answer().map(|best| self.last_endpoint(best).unwrap_or(best)).cloned();
-        if best.as_ref().is_some_and(is_running) {
-            self.last_running.clone_from(&best);
-        }
+        let best = self.best_answer().cloned();
         self.subscription = best.as_deref().and_then(service).map(|name| services.subscribe(name));
         self.is_host &= best.as_deref() == Some(&AddressAnswer::Outside);
         send_if_changed(&self.best, best);
@@ -76,10 +63,6 @@ impl CachedQuery {
             Some(AddressAnswer::Service { .. } | AddressAnswer::Instance { .. }) => false,
         }
     }
-}
-
-fn is_running(answer: &Arc<AddressAnswer>) -> bool {
-    matches!(**answer, AddressAnswer::Instance { endpoint: Some(_), .. })
 }
 
 /// The service whose endpoints or routes are needed to use `answer`.
@@ -148,15 +131,8 @@ impl AddressQueries {
         self.last_id += 1;
         self.ids.insert(query.clone(), self.last_id);
         let answers = PlatformValue::default();
-        let cached = CachedQuery {
-            query,
-            answers,
-            best,
-            last_running: None,
-            subscription: None,
-            used_at: now,
-            is_host: false,
-        };
+        let cached =
+            CachedQuery { query, answers, best, subscription: None, used_at: now, is_host: false };
         self.by_id.insert(self.last_id, cached);
         Some(watch)
     }

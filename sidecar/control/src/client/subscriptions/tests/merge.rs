@@ -87,26 +87,6 @@ fn a_lost_gateways_report_does_not_outlast_a_denial() {
 }
 
 #[test]
-fn silent_endpoints_are_used_again_once_no_gateway_can_report_their_return() {
-    for (has_silent, is_denied, expected) in [(true, false, 2), (false, false, 0), (true, true, 0)]
-    {
-        let now = Instant::now();
-        let mut without_endpoints = view("pay.shop", 0);
-        without_endpoints.offers[0].has_silent = has_silent;
-        without_endpoints.offers[0].listing.is_denied = is_denied;
-        let mut reports = ServiceReports::default();
-        for latest in [report(2), Arc::new(without_endpoints)] {
-            reports.insert(A, Arc::clone(&latest), now);
-            reports.insert(B, latest, now);
-        }
-        reports.remove_gateway(A);
-        assert_eq!(healthy(&reports), Some(0));
-        reports.remove_gateway(B);
-        assert_eq!(healthy(&reports), Some(expected), "{has_silent} {is_denied}");
-    }
-}
-
-#[test]
 fn cached_data_is_replaced_by_the_first_report() {
     let mut all = ServiceReports::from_cache(report(3));
     assert_eq!(healthy(&all), Some(3));
