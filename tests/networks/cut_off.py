@@ -48,7 +48,7 @@ def expect_served(host: str, site: Site, seconds: float) -> None:
     until = time.monotonic() + seconds
     while time.monotonic() < until:
         expect(is_served(host, (site.private(APPLICATION), SERVER_PORT)), "plain TCP has failed")
-        expect(is_served(host), f"a call has failed {until - time.monotonic():.1f} s before the end")
+        expect(is_served(host), f"a call has failed with {until - time.monotonic():.1f} s left")
         # the connection is idle in between
         time.sleep(0.7)
 
