@@ -1,4 +1,4 @@
-"""A server loses its gateways, while plain TCP and the direct path still reach it."""
+"""A server loses its gateways, and later its client. Plain TCP and the direct path still work."""
 
 import json
 import time
@@ -17,6 +17,8 @@ from traffic import SERVER_PORT, SIDECAR, connect
 CALL_SECONDS = 1
 # longer than a session with a gateway survives
 OUTAGE_SECONDS = 15
+# a more recent policy may not have reached the server
+POLICY_SECONDS = 10
 ALLOWING_POLICY = POLICY.replace("deny", "allow")
 
 
@@ -62,26 +64,27 @@ def test(protocol: str, event: str) -> None:
     serve(cluster.client, paths)
     cluster.start_server(protocol)
     cluster.start_client(NEIGHBOR, "a")
-    if event == "client-too":
+    if event == "earlier-policy":
         cluster.command("apply -f -", ALLOWING_POLICY)
     wait_for("a first call", lambda: expect(is_served(client), "it has failed"))
-    expect_served(client, site, 2)
+    expect_served(client, site, POLICY_SECONDS if event == "earlier-policy" else 2)
 
     end_lease(cluster, APPLICATION)
-    if event == "client-too":
-        expect(not is_served(client), "a server with a policy has got a call")
+    if event not in CHANGES:
+        expect_served(client, site, OUTAGE_SECONDS / 2)
         cut(site, NEIGHBOR)
-        wait_for("a call", lambda: expect(is_served(client), "it has failed"), 5)
-    expect_served(client, site, 2 if event in CHANGES else OUTAGE_SECONDS)
-    if event in CHANGES:
-        cluster.command(CHANGES[event], POLICY)
-        wait_for("the denial", lambda: expect(not is_served(client), "it is served"), 1)
-        before = len(paths)
-        expect(not any(is_served(client) for _ in range(3)), "a denied call was served")
-        expect(len(paths) == before, "the application has received a denied call")
+        expect_served(client, site, OUTAGE_SECONDS)
+        return
+    expect_served(client, site, 2)
+    cluster.command(CHANGES[event], POLICY)
+    wait_for("the denial", lambda: expect(not is_served(client), "it is served"), 1)
+    before = len(paths)
+    cut(site, NEIGHBOR)
+    expect(not any(is_served(client) for _ in range(3)), "a denied call was served")
+    expect(len(paths) == before, "the application has received a denied call")
 
 
-EVENTS = ["nothing", "client-too", "policy", "server", "client"]
+EVENTS = ["nothing", "earlier-policy", "policy", "server", "client"]
 SCENARIOS: dict[str, Callable[[], None]] = {
     f"cut-off-{protocol}-{event}": partial(test, protocol, event)
     for protocol, event in product(["opaque", "http"], EVENTS)

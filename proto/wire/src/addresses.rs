@@ -10,7 +10,7 @@ pub use summary::{
 };
 
 use crate::codec::at_most;
-use crate::view::{EndpointView, SilentSidecar};
+use crate::view::EndpointView;
 use causeway_model::network_policy::AllowedPorts;
 use causeway_model::{AccessMode, Locality, ServiceName, ServicePort, Since, SpiffeId};
 use serde::{Deserialize, Serialize};
@@ -82,9 +82,9 @@ pub enum AddressAnswer {
         target: InstanceTarget,
         /// Its sidecar, while that runs.
         endpoint: Option<EndpointView>,
-        /// Its last sidecar, if none runs.
+        /// Its last sidecar, if that has fallen silent and may be called if it responds.
         #[serde(default, with = "Since::<5>")]
-        silent: Option<SilentSidecar>,
+        silent: Option<EndpointView>,
     },
     /// The answer to [`AddressQuery::Caller`].
     Caller(CallerAccess),

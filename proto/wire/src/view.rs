@@ -96,18 +96,10 @@ pub struct OfferDnsListing {
     /// The client's network policies allow no call, not even to a member of an earlier listing.
     /// Members stay listed, because they may still call this client.
     pub is_denied: bool,
-    /// The former endpoints of the client's own cluster, if it has none or the service has members.
+    /// The former endpoints in the client's cluster that may be called if they respond. Listed if
+    /// no endpoint is healthy, or the service has members.
     #[serde(deserialize_with = "at_most::<_, _, MAX_MEMBERS>")]
-    pub silent_sidecars: Vec<SilentSidecar>,
-}
-
-/// A sidecar without a lease that is not known to be dead. It may only have lost its gateways.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct SilentSidecar {
-    /// What it was before.
-    pub endpoint: EndpointView,
-    /// Whether a policy restricts calls to it. It may have missed that one.
-    pub is_restricted: bool,
+    pub silent_sidecars: Vec<EndpointView>,
 }
 
 impl OfferDnsListing {

@@ -1,7 +1,7 @@
 //! Narrows the view of a service to one member. No I/O.
 
 use causeway_model::{ClusterId, EvacuatedShares, Health, MemberName, VipName, WorkloadId};
-use causeway_wire::view::{MemberView, Offer, OfferDnsListing, ServiceView, SilentSidecar};
+use causeway_wire::view::{EndpointView, MemberView, Offer, OfferDnsListing, ServiceView};
 
 /// The full name of a `member` of `offer`.
 pub(super) fn name_in(offer: &Offer, member: &MemberView) -> MemberName {
@@ -71,12 +71,10 @@ fn may_be_silent(instance: Option<WorkloadId>, offer: &Offer) -> bool {
     }
 }
 
-fn silent_sidecar(instance: Option<WorkloadId>, offer: &Offer) -> Option<SilentSidecar> {
-    let mut all = offer.listing.silent_sidecars.iter();
-    let mut silent = all.find(|one| Some(one.endpoint.instance) == instance)?.clone();
+fn silent_sidecar(instance: Option<WorkloadId>, offer: &Offer) -> Option<EndpointView> {
+    let silent = offer.listing.silent_sidecars.iter().find(|one| Some(one.instance) == instance)?;
     // the client has chosen it, whatever its health
-    silent.endpoint.health = Health::Healthy;
-    Some(silent)
+    Some(EndpointView { health: Health::Healthy, ..silent.clone() })
 }
 
 fn only(member: &MemberView, offer: &Offer) -> Offer {
@@ -113,7 +111,6 @@ mod tests {
     use crate::names::tests::view;
     use causeway_model::ServiceHandle;
     use causeway_wire::Cid;
-    use causeway_wire::view::EndpointView;
 
     #[test]
     fn a_member_returns_while_its_gateway_lacks_the_inventory() {

@@ -17,25 +17,23 @@ use tokio::time::sleep;
 /// How often silent endpoints are checked again.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Waits until silent endpoints of `view` respond, and returns those.
+/// Repeats [`responding`] until it finds endpoints.
 pub(super) async fn wait_responding(pool: &PeerPool, mut view: ServiceWatch) -> Vec<EndpointView> {
-    loop {
+    while wait_for_next_check(&mut view).await.is_ok() {
         let found = responding(pool, &mut view).await;
         if !found.is_empty() {
-            tracing::debug!(count = found.len(), "using endpoints without a lease");
             return found;
         }
-        if wait_for_next_check(&mut view).await.is_err() {
-            pending().await
-        }
     }
+    pending().await
 }
 
-/// The silent endpoints of `view` that may be used and respond now.
+/// The silent endpoints of `view` that were healthy and respond now.
 pub(crate) async fn responding(pool: &PeerPool, view: &mut ServiceWatch) -> Vec<EndpointView> {
     let current = view.borrow_and_update().clone();
     let Some(offer) = current.as_deref().and_then(own_offer) else { return Vec::new() };
-    let checks = usable(offer, pool.balancers().has_gateway()).map(|endpoint| async move {
+    let healthy = offer.listing.silent_sidecars.iter().filter(|one| one.health == Health::Healthy);
+    let checks = healthy.map(|endpoint| async move {
         responds(pool, offer.cluster.id, endpoint).await.then(|| endpoint.clone())
     });
     join_all(checks).await.into_iter().flatten().collect()
@@ -67,13 +65,6 @@ pub(super) fn add_endpoints(view: &mut Arc<ServiceView>, endpoints: &[EndpointVi
 
 fn own_offer(view: &ServiceView) -> Option<&Offer> {
     view.offers.iter().find(|offer| offer.handle.is_none())
-}
-
-/// A server would miss a new policy. Without gateways, all continue with the last known ones.
-fn usable(offer: &Offer, has_gateway: bool) -> impl Iterator<Item = &EndpointView> {
-    let silent = offer.listing.silent_sidecars.iter();
-    let allowed = silent.filter(move |one| !(one.is_restricted && has_gateway));
-    allowed.map(|one| &one.endpoint).filter(|endpoint| endpoint.health == Health::Healthy)
 }
 
 async fn responds(pool: &PeerPool, cluster: ClusterId, endpoint: &EndpointView) -> bool {

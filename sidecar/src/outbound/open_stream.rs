@@ -124,14 +124,19 @@ impl StreamConnector {
         access: &mut AccessLogEntry,
         permit: &mut WaitPermit<'a>,
     ) -> Result<ControlFlow<O::Opened, Instant>, OutboundError> {
-        let responding = last_resort::wait_responding(&self.pool, route.view.clone());
-        let silent = tokio::select! {
-            biased;
-            found = self.wait_for_endpoints::<O>(route, access, permit) => {
-                return found.map(ControlFlow::Continue);
-            }
-            silent = responding => silent,
-        };
+        let mut view = route.view.clone();
+        // first by itself, because the wait may settle for unhealthy endpoints at once
+        let mut silent = last_resort::responding(&self.pool, &mut view).await;
+        if silent.is_empty() {
+            silent = tokio::select! {
+                biased;
+                found = self.wait_for_endpoints::<O>(route, access, permit) => {
+                    return found.map(ControlFlow::Continue);
+                }
+                silent = last_resort::wait_responding(&self.pool, view) => silent,
+            };
+        }
+        tracing::debug!(count = silent.len(), "using endpoints without a lease");
         let deadline = self.picker.connect_deadline();
         match Box::pin(self.try_endpoints(opener, route, access, deadline, &silent)).await {
             Ok(opened) => Ok(ControlFlow::Break(opened)),

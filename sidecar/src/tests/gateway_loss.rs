@@ -3,10 +3,10 @@
 use super::mesh::{Pair, SOON, WINDOW, ask, echo, pair_limited, until};
 use crate::metrics::TrafficDirection::Inbound;
 use crate::peer::{PeerConnection, PeerTarget};
-use causeway_model::WorkloadId;
-use causeway_wire::view::SilentSidecar;
+use causeway_model::{Health, WorkloadId};
+use causeway_wire::view::EndpointView;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -87,25 +87,22 @@ async fn a_client_that_does_not_respond_directly_is_gone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_without_a_lease_gets_calls_unless_it_could_miss_a_policy() {
+async fn a_server_without_a_lease_is_preferred_to_an_unhealthy_one_while_it_is_listed() {
     let (pair, _tcp) = connected().await;
-    let report = |is_restricted| {
-        let mut offer = pair.cluster.offer("pay");
-        (offer.healthy, offer.total) = (0, 0);
-        // the client has no connection to the others
-        let silent = |id| SilentSidecar { endpoint: pair.cluster.endpoint(id), is_restricted };
-        offer.listing.silent_sidecars = (2..8).map(silent).collect();
-        pair.client.learns(vec![offer]);
-    };
     pair.forwarder.lose(pair.server.overlay.local_addr());
-    report(false);
-    for _ in 0..10 {
-        assert_eq!(ask(pair.listen, b"one").await.unwrap(), b"=one");
-    }
-    report(true);
-    assert!(ask(pair.listen, b"two").await.is_err());
+    let mut offer = pair.cluster.offer("pay");
+    (offer.healthy, offer.total) = (0, 0);
+    pair.client.learns(vec![offer.clone()]);
+    assert!(ask(pair.listen, b"one").await.is_err());
 
-    pair.forwarder.lose(pair.client.overlay.local_addr());
-    until("the loss", || !pair.client.overlay.has_live_gateway()).await;
-    assert_eq!(ask(pair.listen, b"three").await.unwrap(), b"=three");
+    offer.endpoints = vec![EndpointView { health: Health::Unhealthy, ..pair.cluster.endpoint(9) }];
+    // the client has no connection to the others
+    offer.listing.silent_sidecars = (2..8).map(|id| pair.cluster.endpoint(id)).collect();
+    pair.client.learns(vec![offer]);
+    // the wait for a healthy endpoint is skipped after two seconds
+    let began = Instant::now();
+    while began.elapsed() < Duration::from_secs(3) {
+        assert_eq!(ask(pair.listen, b"two").await.unwrap(), b"=two");
+    }
+    assert_eq!(pair.client.endpoint.open_connections(), 1);
 }

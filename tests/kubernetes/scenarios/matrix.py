@@ -6,6 +6,7 @@ packet capture shows what crossed the network in plaintext.
 
 import json
 import re
+import time
 from collections import Counter
 from collections.abc import Callable
 from contextlib import ExitStack
@@ -20,6 +21,8 @@ from harness.workload import DENIED, Call, Workload
 
 # Longer than the sidecar's connect timeout, so that any fallback after it shows.
 CALL_SECONDS = 7
+# A server that loses its lease sooner after a change of policies may have missed it.
+POLICY_SECONDS = 10
 
 
 class Matrix:
@@ -36,6 +39,7 @@ class Matrix:
         self.ns.wait_ready()
         self.ways = self.create_services()
         self.outcomes: Counter[str] = Counter()
+        self.policy_at = 0.0
 
     def create_services(self) -> dict[str, str]:
         first, second = self.ns.service("db", type="NodePort"), self.ns.service("db-second")
@@ -74,9 +78,6 @@ class Matrix:
 
         self.test.eventually(f"failed control calls {what}", failures, {})
 
-    def is_any_way_served(self, client: Workload) -> bool:
-        return any(call.served for call in self.call_all("control", [client]).values())
-
     def has_lease(self) -> bool:
         listed = json.loads(self.test.release.causeway("workloads", "-o", "json", check=True))
         return any(f"db.{self.ns.name}" in it["services"] for it in listed)
@@ -108,9 +109,11 @@ def no_gateways(cells: Matrix, state: str, both_ways: bool = True) -> None:
 
 
 def server_first(cells: Matrix, state: str) -> None:
+    wait_for("the policy is old enough", lambda: time.monotonic() > cells.policy_at + POLICY_SECONDS)
     with port_blocked([cells.server.address], OVERLAY_PORT, both_ways=True):
-        # It could miss a change of its policy, until its clients lose the gateways too.
-        wait_for("the server is avoided", lambda: not cells.is_any_way_served(cells.allowed))
+        wait_for("the server loses its lease", lambda: not cells.has_lease())
+        cells.control("while only the server has no gateways", [cells.allowed])
+        cells.attempt(state)
         no_gateways(cells, state)
 
 
@@ -173,12 +176,9 @@ def matrix(test: Trial) -> None:
     cells = Matrix(test, list(states))
     with packet_capture(capture):
         cells.control("without a policy", [cells.allowed, *cells.denied])
-        with port_blocked([cells.server.address], OVERLAY_PORT, both_ways=True):
-            wait_for("the server loses its lease", lambda: not cells.has_lease())
-            cells.control("while the server has no gateways", [cells.allowed])
-        wait_for("the server has a lease again", cells.has_lease)
         cells.ns.allow("db", "friend")
         wait_for("the policy applies", lambda: cells.known.outcomes("db") == DENIED, 30)
+        cells.policy_at = time.monotonic()
         for name, state in states.items():
             cells.outcomes.clear()
             state(cells, name)

@@ -133,6 +133,11 @@ async fn follow_catalog(state: GatewayState) {
         state.addresses.forget_linked_addresses(&catalog);
         state.telemetry.dry_runs().handle_catalog(Instant::now(), &catalog);
         state.attestors.sync(&catalog);
+        state
+            .workloads
+            .deaths
+            .lock()
+            .handle_access_revision(Instant::now(), catalog.access_revision());
         seen = state.changes.publish_catalog_events(&catalog, seen);
         state.addresses.refresh_tables();
         tokio::select! {

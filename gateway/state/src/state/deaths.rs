@@ -10,7 +10,7 @@ mod tests;
 
 pub(super) use observer::check_continuously;
 
-use causeway_model::{MAX_MEMBERS, ServiceName, WorkloadId};
+use causeway_model::{MAX_MEMBERS, Revision, ServiceName, WorkloadId};
 use causeway_presence::WorkloadRow;
 use causeway_wire::view::MAX_SILENT_WAIT;
 use silent_services::{LastKnownEndpointHealth, LeaseExpiredEndpointIndex};
@@ -29,6 +29,17 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const SUCCESSOR_DELAY: Duration = Duration::from_secs(5);
 /// A process that has a lease this long after an event was alive then.
 const LEASE_BOUND: Duration = Duration::from_secs(3);
+/// A lease can outlast the last contact with its sidecar by so long, if a gateway has stopped too.
+const LAST_CONTACT_BOUND: Duration = Duration::from_secs(10);
+
+/// A workload without a lease that is not known to be dead.
+pub(super) struct SilentWorkload<'a> {
+    pub(super) row: &'a Arc<WorkloadRow>,
+    /// The revision of the access policies, unless that may be newer than the last contact with it.
+    pub(super) access_revision: Option<Revision>,
+    /// Whether network policies or the instances that they select may have changed since then.
+    pub(super) has_missed_inventory_change: bool,
+}
 
 /// Why a workload without a lease is dead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,6 +98,9 @@ pub(super) struct DeathTracker {
     silent: LeaseExpiredEndpointIndex,
     /// The last workload at each address that has fallen silent.
     silent_at: HashMap<IpAddr, WorkloadId>,
+    /// The revision of the access policies, and since when this gateway has it.
+    access_change: Option<(Revision, Instant)>,
+    inventory_changed_at: Option<Instant>,
     hasher: RandomState,
     schedule: BTreeSet<(Instant, WorkloadId)>,
 }
@@ -166,21 +180,42 @@ impl DeathTracker {
         all.take(MAX_MEMBERS).copied().collect()
     }
 
-    /// The last rows of those.
-    pub(super) fn silent_rows(
+    /// What is known about those.
+    pub(super) fn silent_workloads(
         &self,
         service: &ServiceName,
-    ) -> impl Iterator<Item = &Arc<WorkloadRow>> {
-        self.silent_endpoints(service).into_iter().filter_map(|workload| self.last_row(workload))
+    ) -> impl Iterator<Item = SilentWorkload<'_>> {
+        self.silent_endpoints(service).into_iter().filter_map(|one| self.silent_workload(one))
     }
 
-    /// The last row of the silent workload that has claimed `ip`.
-    pub(super) fn silent_row_at(&self, ip: IpAddr) -> Option<&Arc<WorkloadRow>> {
-        self.last_row(*self.silent_at.get(&ip)?)
+    /// The silent workload that has claimed `ip`.
+    pub(super) fn silent_workload_at(&self, ip: IpAddr) -> Option<SilentWorkload<'_>> {
+        self.silent_workload(*self.silent_at.get(&ip)?)
     }
 
-    fn last_row(&self, workload: WorkloadId) -> Option<&Arc<WorkloadRow>> {
-        self.workloads.get(&workload)?.row.as_ref()
+    fn silent_workload(&self, workload: WorkloadId) -> Option<SilentWorkload<'_>> {
+        let tracked = self.workloads.get(&workload)?;
+        let is_missed = |at: Instant| at + LAST_CONTACT_BOUND > tracked.since;
+        let received = self.access_change.filter(|(_, at)| !is_missed(*at));
+        Some(SilentWorkload {
+            row: tracked.row.as_ref()?,
+            access_revision: received.map(|(revision, _)| revision),
+            has_missed_inventory_change: self.inventory_changed_at.is_none_or(is_missed),
+        })
+    }
+
+    /// Records the revision at which an access policy last changed.
+    pub(super) fn handle_access_revision(&mut self, now: Instant, revision: Revision) {
+        if self.access_change.is_none_or(|(known, _)| known != revision) {
+            self.access_change = Some((revision, now));
+        }
+    }
+
+    /// Records a change that network policies may depend on. Returns the services that have silent
+    /// endpoints, and whose views may therefore change.
+    pub(super) fn handle_inventory_change(&mut self, now: Instant) -> Vec<ServiceName> {
+        self.inventory_changed_at = Some(now);
+        self.silent.services().cloned().collect()
     }
 
     /// Stops waiting for `workload` if it is dead or has been silent for long. Then returns its

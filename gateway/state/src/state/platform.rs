@@ -146,8 +146,9 @@ impl PlatformMirror {
         });
         let names = table.platform.as_ref().map(|platform| platform.inventory.service_names());
         drop((table, live));
+        let silent = self.workloads.deaths.lock().handle_inventory_change(Instant::now());
         self.changes.notify(StateChange::Inventory(None));
-        self.changes.notify_services(names.unwrap_or_default());
+        self.changes.notify_services([names.unwrap_or_default(), silent].concat());
         self.changes.notify(StateChange::Assignments(None));
     }
 
@@ -175,6 +176,12 @@ impl PlatformMirror {
             let assigned = changes.instances.keys().flat_map(|one| assignments.last_services(one));
             services.extend(assigned.map(|service| service.name.clone()));
             let mut change = inventory.apply(changes, self.offers(&live.presence, assignments));
+            if inventory.enforces_network_policies()
+                && (change.is_global || !change.instances.is_empty())
+            {
+                services
+                    .extend(self.workloads.deaths.lock().handle_inventory_change(Instant::now()));
+            }
             let reassigned = reassigned.iter().filter_map(|name| inventory.instance(name));
             change.addresses.extend(reassigned.flat_map(|one| inventory.addresses_of(one)));
             let affected: Vec<_> =

@@ -48,15 +48,12 @@ pub(crate) fn to_sidecar() -> Examples<ToSidecar> {
     let rules = BalancingRules { ignores_zones: true, affinity_seconds: 600, is_restricted: false };
     let instance =
         |endpoint, silent| is(AddressAnswer::Instance { target: target.clone(), endpoint, silent });
-    let silent = endpoints()
-        .pop()
-        .map(|endpoint| causeway_wire::view::SilentSidecar { endpoint, is_restricted: true });
     Examples::of("ctl.to-sidecar")
         .with("summary", summary)
         .with("address-outside", is(AddressAnswer::Outside))
         .with("address-service", is(AddressAnswer::Service { name: parsed("a.b"), port: 80 }))
         .with("address-instance", instance(endpoints().pop(), None))
-        .with("address-silent-instance", instance(None, silent))
+        .with("address-silent-instance", instance(None, endpoints().pop()))
         .with("address-caller", is(AddressAnswer::Caller(caller)))
         .with("placement", placement)
         .with("balancing", ServiceBalancing { service: parsed("a.b"), rules })

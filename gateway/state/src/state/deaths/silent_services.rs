@@ -39,6 +39,10 @@ impl LeaseExpiredEndpointIndex {
         self.0.get(service)
     }
 
+    pub(super) fn services(&self) -> impl Iterator<Item = &ServiceName> {
+        self.0.keys()
+    }
+
     pub(super) fn add(&mut self, workload: WorkloadId, states: &[LastKnownEndpointHealth]) {
         for state in states {
             let silent = self.0.entry(state.service.clone()).or_default();

@@ -129,8 +129,8 @@ fn the_last_row_is_kept_until_the_workload_returns_or_the_wait_ends() {
     let now = Instant::now();
     let name = "pay.shop".parse().unwrap();
     let kept = |tracker: &DeathTracker| {
-        let at_address = tracker.silent_row_at([127, 0, 0, 1].into());
-        (tracker.silent_rows(&name).count(), at_address.map(|row| row.workload))
+        let at_address = tracker.silent_workload_at([127, 0, 0, 1].into());
+        (tracker.silent_workloads(&name).count(), at_address.map(|one| one.row.workload))
     };
     let mut tracker = silent(now, at_port(7, false));
     assert_eq!(kept(&tracker), (1, Some(SILENT)));
@@ -143,4 +143,20 @@ fn the_last_row_is_kept_until_the_workload_returns_or_the_wait_ends() {
     tracker.end_wait(now + MAX_SILENT_WAIT, SILENT);
     assert_eq!(kept(&tracker), (0, None));
     assert!(tracker.silent_at.is_empty());
+}
+
+#[test]
+fn a_change_counts_as_missed_from_ten_seconds_before_the_end_of_the_lease() {
+    let start = Instant::now();
+    let after = |seconds| start + Duration::from_secs(seconds);
+    for (changed_at, expected) in [(9, false), (11, true), (30, true)] {
+        let mut tracker = silent(after(20), at_port(7, false));
+        tracker.handle_access_revision(after(changed_at), Revision(5));
+        tracker.handle_access_revision(after(40), Revision(5));
+        let affected = tracker.handle_inventory_change(after(changed_at));
+        assert_eq!(affected, ["pay.shop".parse().unwrap()]);
+        let silent = tracker.silent_workload(SILENT).unwrap();
+        let missed = [silent.access_revision.is_none(), silent.has_missed_inventory_change];
+        assert_eq!(missed, [expected; 2], "{changed_at}");
+    }
 }

@@ -1,6 +1,7 @@
 //! Answers a sidecar's questions about addresses.
 
-use super::{ServiceViews, endpoint_views, silent_sidecars};
+use super::silent_sidecars::may_lack_policy;
+use super::{ServiceViews, endpoint_views};
 use crate::state::assignments::AssignmentTable;
 use crate::state::platform::{PlatformState, runs_in};
 use crate::state::{ClusterReplica, LiveWorkloads};
@@ -14,7 +15,7 @@ use causeway_wire::addresses::{
     AddressAnswer, AddressListing, AddressQuery, AddressSummary, InstanceTarget, Placement,
 };
 use causeway_wire::control::{AssignedPort, MAX_SERVED};
-use causeway_wire::view::SilentSidecar;
+use causeway_wire::view::EndpointView;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -145,14 +146,16 @@ impl PlatformView<'_> {
         AddressAnswer::Instance { target, endpoint, silent }
     }
 
-    fn silent_sidecar(&self, instance: &NamedInstance) -> Option<SilentSidecar> {
+    fn silent_sidecar(&self, instance: &NamedInstance) -> Option<EndpointView> {
         let keys = self.replica.cid_keys(&self.catalog);
         let deaths = self.workloads.deaths.lock();
         let addresses = instance.platform.addresses.iter();
-        let mut rows = addresses.filter_map(|ip| deaths.silent_row_at(*ip));
-        let row = rows.find(|row| runs_in(row, instance))?;
-        let inventory = Some(&self.platform.inventory);
-        silent_sidecars::describe(&self.catalog, &keys, inventory, Health::Healthy, row)
+        let mut claims = addresses.filter_map(|ip| deaths.silent_workload_at(*ip));
+        let silent = claims.find(|silent| runs_in(silent.row, instance))?;
+        if may_lack_policy(&silent, &self.catalog, Some(&self.platform.inventory)) {
+            return None;
+        }
+        endpoint_views(&keys, vec![(Health::Healthy, silent.row)]).pop()
     }
 
     /// How to call the application's TCP `port`; `None` if its sidecar cannot accept that.

@@ -1,16 +1,16 @@
 //! Lists the sidecars that have lost their lease, but may still respond to their clients.
+//!
+//! One that may have missed a policy is left out, because it could serve a denied call.
 
 use super::endpoint_views;
 use super::listing::ListingSources;
 use super::platform_rules::PlatformRules;
-use crate::state::deaths::DeathTracker;
+use crate::state::deaths::{DeathTracker, SilentWorkload};
 use causeway_catalog::Catalog;
 use causeway_inventory::{Inventory, NetworkAccess};
 use causeway_model::{AccessMode, Health, ServiceName, SpiffeRole};
 use causeway_presence::WorkloadRow;
-use causeway_wire::CidKeys;
-use causeway_wire::view::SilentSidecar;
-use std::sync::Arc;
+use causeway_wire::view::EndpointView;
 
 /// Those of a service that a client under `rules` may call.
 pub(super) fn of_service(
@@ -18,32 +18,30 @@ pub(super) fn of_service(
     catalog: &Catalog,
     sources: &ListingSources<'_>,
     rules: Option<&PlatformRules<'_>>,
-) -> Vec<SilentSidecar> {
+) -> Vec<EndpointView> {
+    let inventory = sources.platform.map(|platform| &platform.inventory);
     let served = deaths
-        .silent_rows(sources.name)
-        .filter_map(|row| Some((row.service(sources.name)?.health, row)))
+        .silent_workloads(sources.name)
+        .filter(|silent| !may_lack_policy(silent, catalog, inventory))
+        .filter_map(|silent| Some((silent.row.service(sources.name)?.health, silent.row)))
         .filter(|(health, _)| *health != Health::Draining);
     let mut endpoints: Vec<_> = served.collect();
     if let Some(rules) = rules {
         rules.restrict_silent(&mut endpoints);
     }
-    let inventory = sources.platform.map(|platform| &platform.inventory);
-    let describe = |(health, row)| describe(catalog, sources.keys, inventory, health, row);
-    endpoints.into_iter().filter_map(describe).collect()
+    endpoint_views(sources.keys, endpoints)
 }
 
-/// The sidecar whose last row was `row`.
-pub(super) fn describe(
+/// Whether an enforced policy applies to it that may be newer than its silence.
+pub(super) fn may_lack_policy(
+    silent: &SilentWorkload<'_>,
     catalog: &Catalog,
-    keys: &CidKeys,
     inventory: Option<&Inventory>,
-    health: Health,
-    row: &Arc<WorkloadRow>,
-) -> Option<SilentSidecar> {
-    let endpoint = endpoint_views(keys, vec![(health, row)]).pop()?;
-    let is_restricted = has_access_policy(catalog, row)
-        || inventory.is_some_and(|inventory| has_network_policy(inventory, row));
-    Some(SilentSidecar { endpoint, is_restricted })
+) -> bool {
+    silent.access_revision != Some(catalog.access_revision())
+        && has_access_policy(catalog, silent.row)
+        || silent.has_missed_inventory_change
+            && inventory.is_some_and(|inventory| has_network_policy(inventory, silent.row))
 }
 
 /// Looks at all its services, because several may lead to one port.
