@@ -111,6 +111,7 @@ def no_gateways(cells: Matrix, state: str, both_ways: bool = True) -> None:
 def server_first(cells: Matrix, state: str) -> None:
     due = cells.policy_at + POLICY_SECONDS
     wait_for("the policy is old enough", lambda: time.monotonic() > due)
+    wait_for("the server has a lease after the last state", cells.has_lease)
     with port_blocked([cells.server.address], OVERLAY_PORT, both_ways=True):
         wait_for("the server loses its lease", lambda: not cells.has_lease())
         cells.control("while only the server has no gateways", [cells.allowed])
