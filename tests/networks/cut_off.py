@@ -22,10 +22,10 @@ POLICY_SECONDS = 10
 ALLOWING_POLICY = POLICY.replace("deny", "allow")
 
 
-def is_served(host: str, server: tuple[str, int] = SIDECAR) -> bool:
+def is_served(host: str, server: tuple[str, int] = SIDECAR, path: bytes = b"/") -> bool:
     try:
         with connect(host, CALL_SECONDS, server) as connection:
-            connection.sendall(b"POST / HTTP/1.1\r\nHost: app\r\nContent-Length: 0\r\n\r\n")
+            connection.sendall(b"POST %b HTTP/1.1\r\nHost: app\r\nContent-Length: 0\r\n\r\n" % path)
             return connection.recv(4096).startswith(RESPONSE.partition(b"\r\n")[0])
     except (TimeoutError, ConnectionError):
         return False
@@ -78,10 +78,11 @@ def test(protocol: str, event: str) -> None:
     expect_served(client, site, 2)
     cluster.command(CHANGES[event], POLICY)
     wait_for("the denial", lambda: expect(not is_served(client), "it is served"), 1)
-    before = len(paths)
     cut(site, NEIGHBOR)
-    expect(not any(is_served(client) for _ in range(3)), "a denied call was served")
-    expect(len(paths) == before, "the application has received a denied call")
+    # an earlier call may still be on its way to the application
+    served = [is_served(client, path=b"/denied") for _ in range(3)]
+    expect(not any(served), "a denied call was served")
+    expect(b"/denied" not in paths, "the application has received a denied call")
 
 
 EVENTS = ["nothing", "earlier-policy", "policy", "server", "client"]
