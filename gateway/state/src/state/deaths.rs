@@ -33,7 +33,7 @@ const LEASE_BOUND: Duration = Duration::from_secs(3);
 const LAST_CONTACT_BOUND: Duration = Duration::from_secs(10);
 
 /// A workload without a lease that is not known to be dead.
-pub(super) struct SilentWorkload<'a> {
+pub(super) struct LeaseExpiredWorkload<'a> {
     pub(super) row: &'a Arc<WorkloadRow>,
     /// The revision of the access policies, unless that may be newer than the last contact with it.
     pub(super) access_revision: Option<Revision>,
@@ -184,20 +184,20 @@ impl DeathTracker {
     pub(super) fn silent_workloads(
         &self,
         service: &ServiceName,
-    ) -> impl Iterator<Item = SilentWorkload<'_>> {
+    ) -> impl Iterator<Item = LeaseExpiredWorkload<'_>> {
         self.silent_endpoints(service).into_iter().filter_map(|one| self.silent_workload(one))
     }
 
     /// The silent workload that has claimed `ip`.
-    pub(super) fn silent_workload_at(&self, ip: IpAddr) -> Option<SilentWorkload<'_>> {
+    pub(super) fn silent_workload_at(&self, ip: IpAddr) -> Option<LeaseExpiredWorkload<'_>> {
         self.silent_workload(*self.silent_at.get(&ip)?)
     }
 
-    fn silent_workload(&self, workload: WorkloadId) -> Option<SilentWorkload<'_>> {
+    fn silent_workload(&self, workload: WorkloadId) -> Option<LeaseExpiredWorkload<'_>> {
         let tracked = self.workloads.get(&workload)?;
         let is_missed = |at: Instant| at + LAST_CONTACT_BOUND > tracked.since;
         let received = self.access_change.filter(|(_, at)| !is_missed(*at));
-        Some(SilentWorkload {
+        Some(LeaseExpiredWorkload {
             row: tracked.row.as_ref()?,
             access_revision: received.map(|(revision, _)| revision),
             has_missed_inventory_change: self.inventory_changed_at.is_none_or(is_missed),

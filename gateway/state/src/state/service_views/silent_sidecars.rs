@@ -5,7 +5,7 @@
 use super::endpoint_views;
 use super::listing::ListingSources;
 use super::platform_rules::PlatformRules;
-use crate::state::deaths::{DeathTracker, SilentWorkload};
+use crate::state::deaths::{DeathTracker, LeaseExpiredWorkload};
 use causeway_catalog::Catalog;
 use causeway_inventory::{Inventory, NetworkAccess};
 use causeway_model::{AccessMode, Health, ServiceName, SpiffeRole};
@@ -34,7 +34,7 @@ pub(super) fn of_service(
 
 /// Whether an enforced policy applies to it that may be newer than its silence.
 pub(super) fn may_lack_policy(
-    silent: &SilentWorkload<'_>,
+    silent: &LeaseExpiredWorkload<'_>,
     catalog: &Catalog,
     inventory: Option<&Inventory>,
 ) -> bool {
