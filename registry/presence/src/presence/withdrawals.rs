@@ -70,7 +70,11 @@ impl PresenceTracker {
             return false;
         }
         // a gateway that keeps it for another lease, and only then falls silent, has heard from it
-        self.now < withdrawal.at + self.config.lease + self.config.gateway_timeout
+        let lease_end = withdrawal.at + self.config.lease;
+        let is_heard = self.peers.iter().any(|(&node, peer)| {
+            peer.was_seen_since(lease_end) && self.view.row_from(node, workload).is_some()
+        });
+        !is_heard && self.now < lease_end + self.config.gateway_timeout
     }
 
     /// Whether this gateway is known not to have been cut off at `time`.

@@ -151,6 +151,24 @@ fn a_workload_that_stops_around_the_death_of_one_of_its_gateways_is_soon_gone() 
 }
 
 #[test]
+fn a_workload_keeps_its_grace_period_at_a_gateway_that_heard_it_after_a_withdrawal() {
+    each_seed(40, |seed| {
+        let mut world = World::new(seed, 3, PresenceConfig::default(), CALM);
+        let ids: Vec<WorkloadId> = (0..30).map(|_| world.birth(2)).collect();
+        let phase = world.rng.below(700);
+        world.run(ms(3000 + phase));
+        let id = ids.into_iter().find(|&id| world.homes(id) == [NodeId(1), NodeId(2)]).unwrap();
+        world.drop_probes_to(NodeId(1));
+        // two leases and a heartbeat
+        world.run(ms(3700));
+        world.kill(NodeId(2));
+        world.restart(NodeId(2));
+        world.run(ms(2000));
+        assert_eq!(world.saw(NodeId(3), &PresenceEvent::Gone(id)), 0);
+    });
+}
+
+#[test]
 fn a_gateway_that_is_cut_off_briefly_drops_no_workload() {
     each_seed(40, |seed| {
         let gateways = 2 + seed % 4;

@@ -1,5 +1,5 @@
 //! A workload is never declared gone while a gateway reports it as attached, or during the grace
-//! period of its dead gateway. A workload that reattaches in time is therefore never gone.
+//! period of its dead gateway, unless another gateway has lost it too.
 
 use super::{Invariant, Verdict, Violation};
 use crate::world::{Addr, Workload, World};
@@ -10,6 +10,10 @@ use std::time::Duration;
 pub(crate) const CALM: Duration = Duration::from_secs(2);
 /// The grace period of a dead gateway, minus a margin for one tick.
 pub(crate) const GRACE: Duration = Duration::from_millis(4900);
+
+/// A grace period may end early if another gateway ends the lease during it, or so shortly before:
+/// one lease, a heartbeat, and the delay of messages.
+const WITHDRAWAL_WINDOW: Duration = Duration::from_millis(2200);
 
 /// Checks that the gateway at `observer` may declare `id` gone.
 pub(crate) fn check_gone(world: &World, observer: Addr, id: WorkloadId) -> Verdict {
@@ -25,8 +29,10 @@ pub(crate) fn check_gone(world: &World, observer: Addr, id: WorkloadId) -> Verdi
         )));
     }
     let lost = workload.lost.as_ref().filter(|lost| lost.observers.contains(&observer));
+    let is_withdrawn =
+        |since| workload.lease_ended_at.is_some_and(|at| since < at + WITHDRAWAL_WINDOW);
     match lost {
-        Some(lost) if world.now < lost.at + GRACE => {
+        Some(lost) if world.now < lost.at + GRACE && !is_withdrawn(lost.at) => {
             let after = world.now - lost.at;
             Err(broken(format!("{id} is gone at gateway {node} {after:?} after its gateway died")))
         }

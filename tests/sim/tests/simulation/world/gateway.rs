@@ -166,9 +166,12 @@ impl World {
         let presence = &mut self.process(at).presence;
         if presence.poll_timeout().is_some_and(|due| due <= now) {
             let before = presence.counters();
+            let expiring = presence.expiring(now);
             presence.handle_timeout(now);
             if presence.counters().stalls > before.stalls {
                 self.seen.note(Sometimes::StallForgiven);
+            } else {
+                self.note_ended_leases(&expiring);
             }
         }
         while let Some(event) = self.process(at).presence.poll_event() {

@@ -32,6 +32,8 @@ pub(crate) struct Workload {
     pub(crate) row: WorkloadRow,
     pub(crate) homes: BTreeMap<Addr, Home>,
     pub(crate) lost: Option<Lost>,
+    /// When a gateway last ended its lease.
+    pub(crate) lease_ended_at: Option<Instant>,
     next_probe: Instant,
     /// How many gateways its sidecar attaches to.
     keeps: usize,
@@ -80,6 +82,7 @@ impl World {
             row,
             homes: BTreeMap::new(),
             lost: None,
+            lease_ended_at: None,
             next_probe,
             keeps,
             frozen: None,
@@ -237,6 +240,14 @@ impl World {
         for workload in self.workloads.values_mut() {
             if let Some(lost) = &mut workload.lost {
                 lost.observers.remove(&dead);
+            }
+        }
+    }
+
+    pub(crate) fn note_ended_leases(&mut self, ids: &[WorkloadId]) {
+        for id in ids {
+            if let Some(workload) = self.workloads.get_mut(id) {
+                workload.lease_ended_at = Some(self.now);
             }
         }
     }
