@@ -121,14 +121,22 @@ fn is_as_expected(site: &Site, witness: &Site, id: MemberId, state: &ExpectedMem
     }
 }
 
-/// A cluster that is gone may not have passed on its last acts.
+/// A cluster that is gone may not have passed on its last acts. The witness, which connects all
+/// others, does not pass on acts about a member whose contested admission it has annulled.
 fn contest_lost_acts(SimulatedFleet { sites, history, .. }: &mut SimulatedFleet) {
     let gone = BTreeSet::from_iter(history.memberships().filter(|id| {
         sites[site_of(*id)].is_destroyed || history.about(*id).any(OperatorAct::ends_membership)
     }));
+    let witness = &sites[WITNESS];
+    let annulled = BTreeSet::from_iter(history.memberships().filter(|id| {
+        history
+            .about(*id)
+            .take(1)
+            .any(|admission| admission.is_contested && !witness.holds(admission.id))
+    }));
     for act in &mut history.acts {
-        act.is_contested |=
-            gone.contains(&act.author) && !sites[WITNESS].delivered.contains(&act.id);
+        act.is_contested |= annulled.contains(&act.subject)
+            || gone.contains(&act.author) && !witness.delivered.contains(&act.id);
     }
     history.propagate_contests();
 }
