@@ -11,8 +11,8 @@ use crate::{DatabaseReport, StoreConfig, StoreError, examine};
 use causeway_catalog::{AllocateVips, Catalog, Command};
 use causeway_model::{NodeId, Revision, VipName};
 use redb::ReadableTable;
+use rustix::thread::{CapabilitySet, capabilities, set_capabilities};
 use std::fs::Permissions;
-use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::Arc;
@@ -311,10 +311,10 @@ async fn an_invalid_database_is_reported_as_at_startup() {
 
     std::fs::write(&path, &whole).unwrap();
     std::fs::set_permissions(&path, Permissions::from_mode(0o000)).unwrap();
-    if std::fs::File::open(&path).is_ok() {
-        writeln!(std::io::stderr(), "SKIPPED unreadable file: root can read every file").unwrap();
-        return;
-    }
+    // root could read the file; this only affects the test's thread
+    let mut sets = capabilities(None).unwrap();
+    sets.effective = CapabilitySet::empty();
+    set_capabilities(None, sets).unwrap();
     let error = &examine(dir.path()).faults[0];
     assert!(
         error.reason().as_str() == "disk" && error.to_string().contains("ermission denied"),
