@@ -9,10 +9,20 @@ use std::time::Duration;
 const PAY: &str = "pay.shop:80";
 const CLUSTERS: [&str; 4] = ["iad", "phx", "lhr", "fra"];
 const UNDONE: Duration = Duration::from_secs(30);
+const STEADY: Duration = Duration::from_secs(30);
 
-fn wait_calls(mesh: &Mesh, context: &str) {
+/// Waits until a watch has an earlier call of each of `callers` to compare with. The server's
+/// report of a local caller is not enough, because the caller's first report replaces it.
+fn wait_calls(mesh: &Mesh, context: &str, callers: &[&str]) {
     wait_until(SOON, "the gateway knows the calls", || {
-        mesh.ok(&["edges", "--context", context]).contains("pay.shop")
+        let found = mesh.json(&["edges", "--context", context]);
+        let edges = found["edges"].as_array().unwrap().iter();
+        let known: Vec<_> = edges
+            .filter(|edge| edge["observed_by"] == "client" || edge["caller_cluster"] != context)
+            .filter(|edge| edge["traffic"]["success_ratio"].is_number())
+            .map(|edge| edge["caller_name"].as_str().unwrap())
+            .collect();
+        callers.iter().all(|caller| known.contains(caller))
     });
 }
 
@@ -26,7 +36,7 @@ fn a_bad_route_reaches_only_the_first_of_four_clusters_and_is_undone() {
         wait_until(SOON, "its calls work", || works(sidecar.addr(PAY)));
         (Callers::every(sidecar.addr(PAY), Duration::from_millis(200)), sidecar, cluster)
     });
-    CLUSTERS.iter().for_each(|name| wait_calls(&mesh, name));
+    CLUSTERS.iter().for_each(|name| wait_calls(&mesh, name, &["pay.shop"]));
     let all = CLUSTERS.join(",");
     let routes = || mesh.ok(&["get", "routes", "-o", "yaml", "--context", &all]);
     let good = try_apply(&mesh, &[route_to("pay.shop")], &["--watch=2s", "--context", &all]);
@@ -64,7 +74,15 @@ fn it_notices_one_denied_caller_and_one_that_has_lost_its_export() {
     wait_until(SOON, "its calls work", || works(web.addr(PAY)));
     let _busy = Callers::start(pay.addr(PAY));
     let _rare = Callers::every(web.addr(PAY), Duration::from_millis(500));
-    wait_until(SOON, "both are known", || mesh.ok(&["edges", "--context", "iad"]).contains("phx"));
+    wait_calls(&mesh, "iad", &["pay.shop", "web.test"]);
+    let remote_calls = |window| {
+        let found = mesh.json(&["edges", "--window", window, "--context", "iad"]);
+        let mut edges = found["edges"].as_array().unwrap().iter();
+        let traffic = &edges.find(|edge| edge["caller_cluster"] == "phx")?["traffic"];
+        Some(traffic["requests"].as_u64()? + traffic["connections"].as_u64()?)
+    };
+    // Its absence only counts if it has called in each of the last two periods of 10 s.
+    wait_until(within(STEADY), "the caller is steady", || remote_calls("1m") > remote_calls("12s"));
     let only_local = json!([{ "action": "allow", "from": [{ "cluster": "iad" }] }]);
     for (kind, spec, harm) in [
         ("AccessPolicy", json!({ "service": "pay.shop", "rules": only_local }), "(denied)"),
@@ -72,7 +90,8 @@ fn it_notices_one_denied_caller_and_one_that_has_lost_its_export() {
     ] {
         let change = [document(kind, "pay.shop", &spec)];
         let parts = ["was undone", "from web.test in phx", harm];
-        try_apply(&mesh, &change, &["--watch", "--context", "iad"]).refused(&parts);
+        // Calls that are reported late may be at most a tenth of those that were due.
+        try_apply(&mesh, &change, &["--watch=50s", "--context", "iad"]).refused(&parts);
         wait_until(SOON, "its calls work again", || works(web.addr(PAY)));
     }
 }
@@ -87,7 +106,7 @@ fn it_notices_calls_that_move_to_another_route_or_hang() {
     let rest = route_to("missing.shop");
     apply(&mesh, "iad", &[named_route("main.shop", &main), rest.clone()]);
     let _callers = [(); 3].map(|()| Callers::every(pay.addr(PAY), Duration::from_millis(200)));
-    wait_calls(&mesh, "iad");
+    wait_calls(&mesh, "iad", &["pay.shop"]);
 
     try_apply(&mesh, &[rest], &["--prune", "--watch"]).refused(&["was undone"]);
     wait_until(SOON, "calls work again", || works(pay.addr(PAY)));
@@ -114,10 +133,7 @@ fn a_caller_that_was_always_denied_does_not_count_when_the_others_finish() {
     let _denied = Callers::every(job.addr(PAY), Duration::from_millis(200));
     // With many more, the watch would report that nine in ten calls have stopped.
     assert!((0..50).all(|_| works(web.addr(PAY))));
-    wait_until(SOON, "both are known", || {
-        let edges = mesh.ok(&["edges"]);
-        edges.contains("web") && edges.contains("job")
-    });
+    wait_calls(&mesh, "iad", &["web.test", "job.test"]);
     try_apply(&mesh, &[route_to("pay.shop")], &["--watch=4s"]).ok();
 }
 
