@@ -7,6 +7,7 @@ pub(crate) mod workloads;
 
 use causeway_test_mesh::{CommandOutput, Mesh, SOON, wait_for, wait_until};
 use serde_json::{Value, json};
+use std::time::Instant;
 use workloads::{RecordingClient, RecordingServer, call_tcp};
 
 pub(crate) const PAY: &str = "pay.shop";
@@ -63,8 +64,13 @@ fn a_zone_leaves_gradually_and_returns_without_a_failed_call() {
     });
     assert_eq!(query(&mesh, "iad", "evacuations"), json!([]));
 
+    // Each call moves by chance, so the ramp must last for about 200, also on a busy machine.
+    let began = Instant::now();
+    local.next(20);
+    let seconds = (10 * began.elapsed()).as_secs().clamp(6, 40);
     let first = local.calls().len();
-    println!("{}", run(&mesh, "iad", "evacuate --zone AD-1 --ramp 6s --wait").ok());
+    let command = format!("evacuate --zone AD-1 --ramp {seconds}s --wait");
+    println!("{}", run(&mesh, "iad", &command).ok());
     let ramp = local.calls().split_off(first);
     // From the first call that moved to the last one that stayed.
     let start = ramp.chunks(1).position(|call| far.received(call) == 1).unwrap();
