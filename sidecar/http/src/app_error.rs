@@ -1,7 +1,6 @@
 //! Errors of messages from and to applications, for both HTTP versions.
 
 use causeway_model::ReasonCode;
-use h2::Reason;
 use std::io;
 
 /// Why an application's message is missing or incomplete.
@@ -45,6 +44,11 @@ pub enum Delivery {
 }
 
 impl AppError {
+    /// Whether an HTTP/1.1 connection was closed normally, but before the end of the message.
+    pub fn is_early_close(&self) -> bool {
+        matches!(self, Self::Http1(error) if error.kind() == io::ErrorKind::UnexpectedEof)
+    }
+
     /// The HTTP/2 error code, if the application reset the stream.
     pub fn reset(&self) -> Option<u32> {
         match self {
@@ -56,18 +60,28 @@ impl AppError {
     }
 }
 
-impl ResetCode for AppError {
-    fn reset_code(&self) -> u32 {
-        self.reset().unwrap_or(Reason::INTERNAL_ERROR.into())
+impl BodyError for AppError {
+    fn body_failure(&self) -> BodyFailure {
+        match self.reset() {
+            Some(code) => BodyFailure::Reset(code),
+            None => BodyFailure::Interrupted(ReasonCode::UpstreamClosed),
+        }
     }
 }
 
-/// A body error that maps to an HTTP/2 reset code.
-pub trait ResetCode {
-    /// The error code (RFC 9113 section 7).
-    fn reset_code(&self) -> u32 {
-        Reason::INTERNAL_ERROR.into()
-    }
+/// An error of a response body that an HTTP/2 client must learn of.
+pub trait BodyError {
+    /// What to tell the client.
+    fn body_failure(&self) -> BodyFailure;
+}
+
+/// Why a response ends after its head, but before the end of its body.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BodyFailure {
+    /// The application reset it with this error code (RFC 9113 section 7).
+    Reset(u32),
+    /// A connection has ended, or the mesh has ended the call.
+    Interrupted(ReasonCode),
 }
 
 /// Why a message cannot be parsed.

@@ -25,7 +25,9 @@ mod stream_error;
 /// Timeout for a request head, from its first byte.
 pub const HEADER_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 
-pub use app_error::{AppError, Delivery, Http1ParseError, ResetCode, SendRequestError};
+pub use app_error::{
+    AppError, BodyError, BodyFailure, Delivery, Http1ParseError, SendRequestError,
+};
 pub use body_progress::{BodyProgress, BodyProgressState, WatchedBody};
 pub use connection_auth::binds_connection;
 pub use frame::{HeadCodec, data, encode_reset, frame, part};

@@ -130,16 +130,21 @@ impl HttpRefusal {
         }
         if grpc {
             headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
-            headers.insert(GRPC_STATUS, self.grpc_status().into());
-            if let Ok(message) = HeaderValue::from_str(&percent_encoded(&self.text)) {
-                headers.insert(GRPC_MESSAGE, message);
-            }
+            self.write_grpc_status(&mut headers);
             return (StatusCode::OK, headers, Bytes::new());
         }
         let text = Bytes::from(format!("{}: {}\n", self.reason, self.text));
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
         headers.insert(CONTENT_LENGTH, text.len().into());
         (status, headers, text)
+    }
+
+    /// Adds the fields that end a gRPC call to a head or to trailers.
+    pub(crate) fn write_grpc_status(&self, fields: &mut HeaderMap) {
+        fields.insert(GRPC_STATUS, self.grpc_status().into());
+        if let Ok(message) = HeaderValue::from_str(&percent_encoded(&self.text)) {
+            fields.insert(GRPC_MESSAGE, message);
+        }
     }
 }
 

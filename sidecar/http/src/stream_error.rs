@@ -1,6 +1,6 @@
 //! Errors of HTTP messages between sidecars.
 
-use crate::app_error::ResetCode;
+use crate::app_error::{BodyError, BodyFailure};
 use causeway_model::ReasonCode;
 use causeway_transport::{ReadError, WriteError, close_reason};
 use causeway_wire::CloseCode;
@@ -77,11 +77,11 @@ impl MessageReadError {
     }
 }
 
-impl ResetCode for MessageReadError {
-    fn reset_code(&self) -> u32 {
+impl BodyError for MessageReadError {
+    fn body_failure(&self) -> BodyFailure {
         match self {
-            Self::ResetStream(code) => *code,
-            _ => h2::Reason::INTERNAL_ERROR.into(),
+            Self::ResetStream(code) => BodyFailure::Reset(*code),
+            _ => BodyFailure::Interrupted(self.reason()),
         }
     }
 }

@@ -1,20 +1,23 @@
 //! A client gets all that an application has sent before its response broke off, and then an error.
 
-use super::mesh::{SOON, application, pair};
+use super::mesh::{POD, Pod, SOON, application, pair};
 use super::requests::{get, http_pair, one, two};
 use crate::relay::flush_tcp;
 use bytes::Bytes;
 use futures_util::FutureExt;
+use http::header::CONTENT_TYPE;
 use http::{Response, StatusCode};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
+use serde_json::json;
 use std::net::SocketAddr;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::net::{TcpSocket, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time::timeout;
 
 /// Whether data is lost depends on how the sidecars' reads fall.
 const ROUNDS: usize = 20;
+const GRPC: &str = "application/grpc";
 const UPGRADE: &str = "GET / HTTP/1.1\r\nhost: pay\r\nconnection: upgrade\r\nupgrade: x\r\n\r\n";
 const UPGRADED: &str =
     "HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: x\r\n\r\n";
@@ -73,7 +76,7 @@ async fn an_http2_response_keeps_its_status_and_data() {
         let (listener, addr) = application().await;
         tokio::spawn(async move {
             while let Ok((tcp, _)) = listener.accept().await {
-                tokio::spawn(break_http2_responses(tcp, sent, is_reset));
+                tokio::spawn(break_http2_responses(tcp, "text/plain", sent, is_reset));
             }
         });
         let pair = http_pair(addr).await;
@@ -88,13 +91,71 @@ async fn an_http2_response_keeps_its_status_and_data() {
     }
 }
 
+/// Makes a gRPC call to `addr`, and returns the response's body after its first message.
+async fn begin_grpc_stream(addr: SocketAddr, timeout_ms: u32) -> Incoming {
+    let mut request = get("/");
+    *request.uri_mut() = "http://pay.shop.mesh/".parse().unwrap();
+    request.headers_mut().insert(CONTENT_TYPE, GRPC.parse().unwrap());
+    request.headers_mut().insert("grpc-timeout", format!("{timeout_ms}m").parse().unwrap());
+    let mut body = two(addr).await.send_request(request).await.unwrap().into_body();
+    assert_eq!(body.frame().await.unwrap().unwrap().into_data().unwrap(), "part");
+    body
+}
+
+/// The status in the trailers that end `body`; `None` if it is reset.
+async fn grpc_status(body: Incoming) -> Option<u16> {
+    let rest = timeout(SOON, body.collect()).await.unwrap().ok()?;
+    Some(rest.trailers().unwrap()["grpc-status"].to_str().unwrap().parse().unwrap())
+}
+
+#[tokio::test]
+async fn a_grpc_stream_is_unavailable_once_its_application_is_gone() {
+    for (is_reset, expected) in [(false, Some(14)), (true, None)] {
+        let listener = TcpListener::bind(POD).await.unwrap();
+        let addr = listener.local_addr().unwrap();
+        tokio::spawn(async move {
+            while let Ok((tcp, _)) = listener.accept().await {
+                tokio::spawn(break_http2_responses(tcp, GRPC, "part", is_reset));
+            }
+        });
+        let pair = http_pair(addr).await;
+        let pod = Pod::start(addr, "plaintext = 'enforce'").await;
+        let from = json!([{ "cidr": "127.0.0.0/8" }]);
+        pod.rules(&json!([{ "action": "allow", "from": from, "to": [{ "methods": ["GET"] }] }]));
+        for entry in [pair.listen, pod.plain] {
+            assert_eq!(grpc_status(begin_grpc_stream(entry, 60_000).await).await, expected);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_grpc_stream_that_the_mesh_ends_has_the_status_of_the_cause() {
+    let (listener, addr) = application().await;
+    tokio::spawn(async move {
+        let mut connection =
+            h2::server::handshake(listener.accept().await.unwrap().0).await.unwrap();
+        let mut open = Vec::new();
+        while let Some(Ok((_, mut responder))) = connection.accept().await {
+            let head = Response::builder().header(CONTENT_TYPE, GRPC).body(()).unwrap();
+            let mut stream = responder.send_response(head, false).unwrap();
+            stream.send_data("part".into(), false).unwrap();
+            open.push(stream);
+        }
+    });
+    let pair = http_pair(addr).await;
+    let without_server = begin_grpc_stream(pair.listen, 60_000).await;
+    assert_eq!(grpc_status(begin_grpc_stream(pair.listen, 2000).await).await, Some(4));
+    pair.server.crash();
+    assert_eq!(grpc_status(without_server).await, Some(14));
+}
+
 /// Answers with `sent`, and then resets the stream or closes the connection.
-async fn break_http2_responses(tcp: TcpStream, sent: &'static str, is_reset: bool) {
+async fn break_http2_responses(tcp: TcpStream, kind: &str, sent: &'static str, is_reset: bool) {
     tcp.set_nodelay(true).unwrap();
     let mut connection = h2::server::handshake(tcp).await.unwrap();
     while let Some(Ok((_, mut responder))) = connection.accept().await {
-        let head = Response::builder().status(StatusCode::CREATED).body(()).unwrap();
-        let mut stream = responder.send_response(head, false).unwrap();
+        let head = Response::builder().status(StatusCode::CREATED).header(CONTENT_TYPE, kind);
+        let mut stream = responder.send_response(head.body(()).unwrap(), false).unwrap();
         stream.send_data(Bytes::from(sent), false).unwrap();
         // This poll writes the queued frames.
         assert!(connection.accept().now_or_never().is_none());

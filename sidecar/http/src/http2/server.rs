@@ -10,10 +10,11 @@ use super::writer::{Http2WriteError, Http2Writer};
 use super::{CONNECTION_WINDOW, Http2Limits, MAX_HEADER_LIST_SIZE};
 use crate::AppBody;
 use crate::HEADER_TIMEOUT;
-use crate::app_error::ResetCode;
+use crate::app_error::{BodyError, BodyFailure};
 use crate::head::ResponseHead;
+use crate::headers::is_grpc;
 use crate::interim::{InterimReceiver, InterimSender, interim_channel};
-use crate::refusal::WithholdResponse;
+use crate::refusal::{HttpRefusal, WithholdResponse};
 use bytes::Bytes;
 use causeway_runtime::memory::{
     CallMemoryGuard, MemoryReserveSlot, admit_handshake, count_call, is_critical,
@@ -21,7 +22,7 @@ use causeway_runtime::memory::{
 };
 use causeway_runtime::pin_in_place;
 use h2::server::{Builder, SendResponse};
-use http::{Request, Response};
+use http::{HeaderMap, Request, Response};
 use http_body_util::BodyExt;
 use hyper::body::Body;
 use std::future::poll_fn;
@@ -54,7 +55,7 @@ pub async fn serve<S: AsyncRead + AsyncWrite + Unpin, F, B>(
 where
     F: Future<Output = Response<B>> + Send + 'static,
     B: Body<Data = Bytes> + Send + Unpin + 'static,
-    B::Error: ResetCode + Send,
+    B::Error: BodyError + Send,
 {
     let mut stop = pin!(stop);
     let mut ends = false;
@@ -167,7 +168,7 @@ async fn respond<B>(
     memory: (Option<CallMemoryGuard>, Option<MemoryReserveSlot>),
 ) where
     B: Body<Data = Bytes> + Unpin,
-    B::Error: ResetCode,
+    B::Error: BodyError,
 {
     let response = loop {
         tokio::select! {
@@ -192,6 +193,7 @@ async fn respond<B>(
     let (head, body) = response.into_parts();
     let ends = body.is_end_stream();
     let may_be_uploading = has_body && head.status.as_u16() >= 300;
+    let is_grpc = !ends && is_grpc(&head.headers);
     let sending = stream.send_response(Response::from_parts(head, ()), ends);
     if let Err(error) = &sending {
         tracing::debug!(%error, "cannot send an HTTP/2 response");
@@ -205,12 +207,32 @@ async fn respond<B>(
         let mut sending = Http2Writer::new(body, sending);
         sending.timeout = send_timeout;
         if let Err(Http2WriteError::Body(error)) = sending.finish().await {
-            Box::pin(sending.reset(error.reset_code().into())).await;
+            Box::pin(end_with_failure(&mut sending, error.body_failure(), is_grpc)).await;
         }
     }
     if may_be_uploading {
         drop(memory);
         let _ = timeout(REFUSAL_LINGER, poll_fn(|cx| stream.poll_reset(cx))).await;
+    }
+}
+
+/// Ends an incomplete response. gRPC clients would take a reset for `INTERNAL`, but a connection
+/// that ends means `UNAVAILABLE` to them, after which they call again.
+async fn end_with_failure<B: Body<Data = Bytes> + Unpin>(
+    sending: &mut Http2Writer<B>,
+    failure: BodyFailure,
+    is_grpc: bool,
+) {
+    match failure {
+        BodyFailure::Reset(code) => sending.reset(code.into()).await,
+        BodyFailure::Interrupted(reason) if is_grpc => {
+            let text = format!("{reason}: the response ended early");
+            let mut trailers = HeaderMap::new();
+            HttpRefusal { reason, text }.write_grpc_status(&mut trailers);
+            // fails only if the client is gone
+            let _ = sending.stream.send_trailers(trailers);
+        }
+        BodyFailure::Interrupted(_) => sending.reset(h2::Reason::INTERNAL_ERROR).await,
     }
 }
 
