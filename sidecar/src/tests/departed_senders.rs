@@ -3,6 +3,7 @@
 use super::http1::head;
 use super::mesh::{POD, Pod, SOON, application, pair, until};
 use super::requests::http_pair;
+use super::routes::rules;
 use crate::caller_exit::{DELIVERY_TIMEOUT, SHORT_DELIVERY};
 use crate::metrics::TrafficDirection::{Inbound, Outbound};
 use crate::relay::flush_tcp;
@@ -176,6 +177,35 @@ async fn a_body_that_a_hung_server_has_received_is_released() {
             && pair.server.metric("causeway_sidecar_requests_open{direction=\"inbound\"}") == 0
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_interrupted_upload_delivers_the_part_that_was_sent() {
+    let (listener, addr) = application().await;
+    let pair = http_pair(addr).await;
+    for has_route in [false, true] {
+        if has_route {
+            rules(&pair, &json!([{ "retry": { "attempts": 2 } }]));
+        }
+        for size in [1, 1000, SIZE] {
+            for is_chunked in [false, true] {
+                let start = match is_chunked {
+                    true => post(0, "transfer-encoding: chunked", &format!("{:x}\r\n", 2 * size)),
+                    false => post_head(2 * size),
+                };
+                let mut client = TcpStream::connect(pair.listen).await.unwrap();
+                client.write_all(&[start.into_bytes(), vec![7; size]].concat()).await.unwrap();
+                client.shutdown().await.unwrap();
+                let (mut server, _) = timeout(SOON, listener.accept()).await.unwrap().unwrap();
+                let mut received = Vec::new();
+                timeout(SOON, server.read_to_end(&mut received)).await.unwrap().unwrap();
+                let count = received.iter().filter(|byte| **byte == 7).count();
+                assert_eq!(count, size, "route: {has_route}, chunked: {is_chunked}");
+                assert!(!received.ends_with(b"0\r\n\r\n"), "it looks complete");
+                assert!(head(&mut BufReader::new(client)).await.starts_with("HTTP/1.1 400"));
+            }
+        }
+    }
 }
 
 /// Accepts the request to `/number`, reads its body up to `end`, and responds after `delay`.

@@ -32,9 +32,10 @@ use causeway_model::{Protocol, ReasonCode};
 use causeway_transport::{DataRecvStream, VarInt, read_frame};
 use causeway_wire::CloseCode;
 use causeway_wire::data::{MAX_STREAM_HEADER, StreamHeader};
+use futures_util::stream;
 use http::header::EXPECT;
 use http::{HeaderMap, Version};
-use http_body_util::BodyExt;
+use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use prometheus_client::metrics::counter::Counter;
 use std::pin::pin;
@@ -126,6 +127,8 @@ pub(crate) struct RequestOpener {
     bytes: usize,
     /// The whole body has been read.
     complete: bool,
+    /// The client has closed its connection before that. `body` has only this error left.
+    is_truncated: bool,
     body: AppBody,
     /// It is safe to execute twice.
     idempotent: bool,
@@ -175,6 +178,7 @@ impl RequestOpener {
             sent,
             bytes: 0,
             complete: head.empty || (tunnel && !head.body_first),
+            is_truncated: false,
             body,
             idempotent,
             has_crash_retry: false,
@@ -243,6 +247,12 @@ impl RequestOpener {
     /// Reads and encodes the next part of the body.
     async fn next_frames(&mut self, meter: &ByteMeter) -> Result<Vec<Bytes>, OpenAttemptError> {
         let frame = match self.body.frame().await {
+            Some(Err(error)) if error.is_early_close() && !self.tunnel => {
+                // the upload passes it on, after what has been read
+                self.body = BodyExt::boxed(StreamBody::new(stream::iter([Err(error)])));
+                self.is_truncated = true;
+                return Ok(Vec::new());
+            }
             Some(next) => next.map_err(|error| {
                 tracing::debug!(%error, "cannot read the request body");
                 client_gone()
@@ -282,7 +292,7 @@ impl OptimisticData for RequestOpener {
         meter: &ByteMeter,
         wanted: bool,
     ) -> Result<Vec<Bytes>, OpenAttemptError> {
-        if !wanted || self.complete || self.bytes >= replay_limit() {
+        if !wanted || self.complete || self.is_truncated || self.bytes >= replay_limit() {
             return std::future::pending().await;
         }
         self.next_frames(meter).await

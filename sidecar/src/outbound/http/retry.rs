@@ -28,7 +28,7 @@ use tokio::time::{sleep, timeout_at};
 /// An attempt that an endpoint accepted.
 struct RequestAttempt {
     accepted: AcceptedRequest,
-    /// The response head; `None` if the request outgrew the replay buffer before a response.
+    /// The response head; `None` if the request outgrew the replay buffer or was truncated first.
     head: Option<ResponseHead>,
 }
 

@@ -10,7 +10,7 @@ use crate::outbound::error::{OpenAttemptError, OutboundError};
 use crate::outbound::http::response_error::response_error;
 use crate::outbound::opener::{OptimisticData, replay_limit};
 use bytes::Bytes;
-use causeway_http::{MessageReadError, MessageWriter, ResponseHead};
+use causeway_http::{MessageReadError, MessageWriteError, MessageWriter, ResponseHead};
 use causeway_runtime::InSpan;
 use causeway_runtime::logs::current_span;
 use causeway_wire::CloseCode;
@@ -72,10 +72,18 @@ pub(super) fn upload_remainder(
         let set_delivery =
             |delivery| connection.iter().for_each(|connection| connection.set_delivery(delivery));
         set_delivery(RequestDelivery::Uploading);
-        if let Err(error) = writer.write_body(rest, &mut body, on_sent).await {
-            tracing::debug!(%error, "aborting the upload");
-            set_delivery(RequestDelivery::Pending);
-            return writer.abort(CloseCode::TcpReset);
+        match writer.write_body(rest, &mut body, on_sent).await {
+            Ok(()) => {}
+            // the server may keep the part that was sent, as for a resumable upload
+            Err(MessageWriteError::Body(error)) if error.is_early_close() => {
+                tracing::debug!("the client closed its connection during the upload");
+                writer.break_off().await;
+            }
+            Err(error) => {
+                tracing::debug!(%error, "aborting the upload");
+                set_delivery(RequestDelivery::Pending);
+                return writer.abort(CloseCode::TcpReset);
+            }
         }
         connection.iter().for_each(|connection| connection.set_sent(total.load(Relaxed)));
     };
@@ -124,7 +132,7 @@ impl RequestOpener {
                     .for_each(|connection| connection.set_sent(self.bytes as u64));
                 return Ok(true);
             }
-            if self.bytes >= replay_limit() && !self.tunnel {
+            if self.is_truncated || self.bytes >= replay_limit() && !self.tunnel {
                 return Ok(false);
             }
             *rest = self.next_frames(meter).await?;
