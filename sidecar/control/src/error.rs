@@ -15,7 +15,7 @@ pub enum BootstrapError {
     /// There is neither a token nor a saved identity.
     #[error(
         "cannot join the cluster: {}; create a token with `causeway token create` on a gateway and \
-         pass it with --token",
+         pass it with --token-file",
         describe_state_dir(state_dir.as_ref())
     )]
     NoToken {
@@ -25,7 +25,7 @@ pub enum BootstrapError {
     /// The SVID has expired and there is no token.
     #[error(
         "the identity {id}{} expired at {} and no token was given; create one with `causeway token \
-         create` on a gateway and pass it with --token",
+         create` on a gateway and pass it with --token-file",
         state_dir.as_ref().map(|dir| format!(" in {}", dir.display())).unwrap_or_default(),
         format_timestamp(*expired_at)
     )]
@@ -215,8 +215,8 @@ pub enum BootstrapError {
     },
     /// This workload's SVID was revoked and could not be replaced.
     #[error(
-        "this workload's SVID was revoked: {cause}; join again with a new token: create one with \
-         `causeway token create` on a gateway and pass it with --token"
+        "this workload's SVID was revoked: {cause}; to join again, create a token with \
+         `causeway token create` and pass it with --token-file"
     )]
     Revoked {
         /// The cause, from the gateway or the trust bundle.

@@ -217,7 +217,7 @@ async fn a_revoked_sidecar_without_a_token_exits_with_the_cause() {
     assert!(ended.await.is_ok(), "it goes on");
     let failure = sidecar.tasks.failure().unwrap().to_string();
     for part in
-        ["this workload's SVID was revoked", "/ns/shop/sa/web", "join again with a new token"]
+        ["this workload's SVID was revoked", "/ns/shop/sa/web", "to join again, create a token"]
     {
         assert!(failure.contains(part), "{failure}");
     }
