@@ -219,19 +219,16 @@ async fn start_mode(
     if has_data(&prepare.data_dir) {
         return Ok(GatewayStartMode::Resume);
     }
-    let join_error = match join_request::request_token(&prepare.token_file, install, secrets).await
-    {
-        Ok(token) => {
-            tracing::info!("joining the existing cluster");
-            return Ok(GatewayStartMode::Join(token));
-        }
+    let token = join_request::request_token(&prepare.token_file, install, secrets).await;
+    let others = other_gateways(client, install).await?;
+    let join_error = match token {
+        Ok(token) => return join(token, &others),
         Err(error) => with_causes(&error),
     };
     let stored = secrets.get(STATE_SECRET).await?;
     let backup = stored.as_ref().and_then(|stored| stored.get(REGISTRY_BACKUP));
     // With persistent volumes, a pod that has not run yet may still have a registry.
     let any_may_have_registry = prepare.persistent && backup.is_some();
-    let others = other_gateways(client, install).await?;
     let others = others.iter().filter(|pod| any_may_have_registry || has_run(pod));
     let others: Vec<String> = others.map(ResourceExt::name_any).collect();
     // Restoring while another gateway has the registry would create two conflicting ones.
@@ -255,6 +252,19 @@ async fn start_mode(
     }
     let others = if others.is_empty() { "the first gateway".to_owned() } else { others.join(", ") };
     Err(GatewayPrepareError::Join { others, cause: join_error })
+}
+
+/// Deleted pods issue tokens until their processes have stopped. A pod that started with such a
+/// token could never join, and would keep the first gateway from restoring the backup.
+fn join(token: String, others: &[Pod]) -> Result<GatewayStartMode, GatewayPrepareError> {
+    if !others.iter().any(|pod| has_run(pod) && pod.metadata.deletion_timestamp.is_none()) {
+        return Err(GatewayPrepareError::Join {
+            others: "the cluster".to_owned(),
+            cause: "all gateways that have its registry are being deleted".to_owned(),
+        });
+    }
+    tracing::info!("joining the existing cluster");
+    Ok(GatewayStartMode::Join(token))
 }
 
 fn has_data(data_dir: &Path) -> bool {
@@ -356,5 +366,22 @@ mod tests {
             "False",
             json!({ "lastState": { "terminated": { "exitCode": 137 } } })
         )));
+    }
+
+    #[test]
+    fn a_token_is_used_only_if_a_gateway_with_the_registry_remains() {
+        let pod = |initialized: &str, deleted: Option<&str>| -> Pod {
+            let status =
+                json!({ "conditions": [{ "type": "Initialized", "status": initialized }] });
+            let metadata = json!({ "deletionTimestamp": deleted });
+            serde_json::from_value(json!({ "metadata": metadata, "status": status })).unwrap()
+        };
+        let new = pod("False", None);
+        let terminating = pod("True", Some("2027-01-01T00:00:00Z"));
+        let joins = |others: &[Pod]| join(String::new(), others).is_ok();
+        assert!(!joins(&[]));
+        assert!(!joins(&[new.clone(), new.clone()]));
+        assert!(!joins(&[new, terminating.clone()]));
+        assert!(joins(&[terminating, pod("True", None)]));
     }
 }
