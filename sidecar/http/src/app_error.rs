@@ -60,24 +60,24 @@ impl AppError {
     }
 }
 
-impl BodyError for AppError {
-    fn body_failure(&self) -> BodyFailure {
+impl ResponseBodyError for AppError {
+    fn abort_cause(&self) -> ResponseAbortCause {
         match self.reset() {
-            Some(code) => BodyFailure::Reset(code),
-            None => BodyFailure::Interrupted(ReasonCode::UpstreamClosed),
+            Some(code) => ResponseAbortCause::Reset(code),
+            None => ResponseAbortCause::Interrupted(ReasonCode::UpstreamClosed),
         }
     }
 }
 
 /// An error of a response body that an HTTP/2 client must learn of.
-pub trait BodyError {
+pub trait ResponseBodyError {
     /// What to tell the client.
-    fn body_failure(&self) -> BodyFailure;
+    fn abort_cause(&self) -> ResponseAbortCause;
 }
 
 /// Why a response ends after its head, but before the end of its body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum BodyFailure {
+pub enum ResponseAbortCause {
     /// The application reset it with this error code (RFC 9113 section 7).
     Reset(u32),
     /// A connection has ended, or the mesh has ended the call.

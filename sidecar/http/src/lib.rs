@@ -26,7 +26,7 @@ mod stream_error;
 pub const HEADER_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 
 pub use app_error::{
-    AppError, BodyError, BodyFailure, Delivery, Http1ParseError, SendRequestError,
+    AppError, Delivery, Http1ParseError, ResponseAbortCause, ResponseBodyError, SendRequestError,
 };
 pub use body_progress::{BodyProgress, BodyProgressState, WatchedBody};
 pub use connection_auth::binds_connection;

@@ -1,6 +1,6 @@
 //! Errors of HTTP messages between sidecars.
 
-use crate::app_error::{BodyError, BodyFailure};
+use crate::app_error::{ResponseAbortCause, ResponseBodyError};
 use causeway_model::ReasonCode;
 use causeway_transport::{ReadError, WriteError, close_reason};
 use causeway_wire::CloseCode;
@@ -77,11 +77,11 @@ impl MessageReadError {
     }
 }
 
-impl BodyError for MessageReadError {
-    fn body_failure(&self) -> BodyFailure {
+impl ResponseBodyError for MessageReadError {
+    fn abort_cause(&self) -> ResponseAbortCause {
         match self {
-            Self::ResetStream(code) => BodyFailure::Reset(*code),
-            _ => BodyFailure::Interrupted(self.reason()),
+            Self::ResetStream(code) => ResponseAbortCause::Reset(*code),
+            _ => ResponseAbortCause::Interrupted(self.reason()),
         }
     }
 }

@@ -10,7 +10,7 @@ use super::writer::{Http2WriteError, Http2Writer};
 use super::{CONNECTION_WINDOW, Http2Limits, MAX_HEADER_LIST_SIZE};
 use crate::AppBody;
 use crate::HEADER_TIMEOUT;
-use crate::app_error::{BodyError, BodyFailure};
+use crate::app_error::{ResponseAbortCause, ResponseBodyError};
 use crate::head::ResponseHead;
 use crate::headers::is_grpc;
 use crate::interim::{InterimReceiver, InterimSender, interim_channel};
@@ -55,7 +55,7 @@ pub async fn serve<S: AsyncRead + AsyncWrite + Unpin, F, B>(
 where
     F: Future<Output = Response<B>> + Send + 'static,
     B: Body<Data = Bytes> + Send + Unpin + 'static,
-    B::Error: BodyError + Send,
+    B::Error: ResponseBodyError + Send,
 {
     let mut stop = pin!(stop);
     let mut ends = false;
@@ -168,7 +168,7 @@ async fn respond<B>(
     memory: (Option<CallMemoryGuard>, Option<MemoryReserveSlot>),
 ) where
     B: Body<Data = Bytes> + Unpin,
-    B::Error: BodyError,
+    B::Error: ResponseBodyError,
 {
     let response = loop {
         tokio::select! {
@@ -207,7 +207,7 @@ async fn respond<B>(
         let mut sending = Http2Writer::new(body, sending);
         sending.timeout = send_timeout;
         if let Err(Http2WriteError::Body(error)) = sending.finish().await {
-            Box::pin(end_with_failure(&mut sending, error.body_failure(), is_grpc)).await;
+            Box::pin(abort_response(&mut sending, error.abort_cause(), is_grpc)).await;
         }
     }
     if may_be_uploading {
@@ -218,21 +218,21 @@ async fn respond<B>(
 
 /// Ends an incomplete response. gRPC clients would take a reset for `INTERNAL`, but a connection
 /// that ends means `UNAVAILABLE` to them, after which they call again.
-async fn end_with_failure<B: Body<Data = Bytes> + Unpin>(
+async fn abort_response<B: Body<Data = Bytes> + Unpin>(
     sending: &mut Http2Writer<B>,
-    failure: BodyFailure,
+    cause: ResponseAbortCause,
     is_grpc: bool,
 ) {
-    match failure {
-        BodyFailure::Reset(code) => sending.reset(code.into()).await,
-        BodyFailure::Interrupted(reason) if is_grpc => {
+    match cause {
+        ResponseAbortCause::Reset(code) => sending.reset(code.into()).await,
+        ResponseAbortCause::Interrupted(reason) if is_grpc => {
             let text = format!("{reason}: the response ended early");
             let mut trailers = HeaderMap::new();
             HttpRefusal { reason, text }.write_grpc_status(&mut trailers);
             // fails only if the client is gone
             let _ = sending.stream.send_trailers(trailers);
         }
-        BodyFailure::Interrupted(_) => sending.reset(h2::Reason::INTERNAL_ERROR).await,
+        ResponseAbortCause::Interrupted(_) => sending.reset(h2::Reason::INTERNAL_ERROR).await,
     }
 }
 
