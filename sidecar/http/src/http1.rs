@@ -13,7 +13,7 @@ mod writer;
 
 pub use client::{HalfCloseHandle, Http1Connection};
 pub use server::{Http1Requester, serve};
-pub use socket::{Http1Socket, poll_read_tcp};
+pub use socket::{Http1Socket, PipeliningFlag, poll_read_tcp};
 pub use tunnel::{Http1Tunnel, PendingUpgrade, TunnelReader, TunnelWriter};
 
 use std::time::Duration;

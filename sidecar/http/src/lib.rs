@@ -41,7 +41,7 @@ pub use headers::{
 };
 pub use http1::{
     HalfCloseHandle, Http1Connection, Http1Requester, Http1Socket, Http1Tunnel, PendingUpgrade,
-    TunnelReader, TunnelWriter, poll_read_tcp, serve as serve_http1,
+    PipeliningFlag, TunnelReader, TunnelWriter, poll_read_tcp, serve as serve_http1,
 };
 pub use http2::{Http2Limits, Http2StreamPermit, ResetStream, serve as serve_http2};
 pub use interim::{InterimResponses, InterimSender, MAX_INTERIM};

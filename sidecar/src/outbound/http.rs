@@ -34,9 +34,9 @@ use crate::metrics::TrafficDirection;
 use crate::routing::{OutboundRoute, OutboundRouting, RoutedRequest};
 use crate::wake_filter::poll_when_woken;
 use causeway_http::{
-    AppBody, CLOSED, HEDGED, Http2Limits, HttpRefusal, MeshBody, PendingUpgrade, ReasonPhrase,
-    RefusingHop, RequestHead, SESSION, WithholdResponse, is_denied, is_grpc, join_cookies,
-    serve_http1, serve_http2,
+    AppBody, CLOSED, HEDGED, Http1Socket, Http2Limits, HttpRefusal, MeshBody, PendingUpgrade,
+    ReasonPhrase, RefusingHop, RequestHead, SESSION, WithholdResponse, is_denied, is_grpc,
+    join_cookies, serve_http1, serve_http2,
 };
 use causeway_model::{Protocol, ReasonCode, SpiffeId, WorkloadId};
 use causeway_policy::route::{Deadline, time_left};
@@ -200,9 +200,10 @@ impl RequestProxy {
             }
             let tcp = Arc::new(tcp);
             let connection = ClientConnection::default();
-            let served = pin!(serve_http1(Arc::clone(&tcp).into(), stop, |request, client| {
-                let connection = connection.for_request(&client);
-                handle(request, client.interim, Some(connection), client.upgrade)
+            let socket = Http1Socket::from(Arc::clone(&tcp))
+                .with_pipelining_flag(connection.pipelining_flag());
+            let served = pin!(serve_http1(socket, stop, |request, client| {
+                handle(request, client.interim, Some(connection.clone()), client.upgrade)
             }));
             connection.serve(&tcp, served).await
         };

@@ -208,10 +208,15 @@ async fn an_interrupted_upload_delivers_the_part_that_was_sent() {
     }
 }
 
-/// Accepts the request to `/number`, reads its body up to `end`, and responds after `delay`.
+/// Accepts a connection for [`respond_on`].
 async fn respond_late(listener: &TcpListener, number: usize, end: &str, delay: Duration) {
     let accepted = timeout(SOON, listener.accept()).await;
-    let mut server = BufReader::new(accepted.expect("another request").unwrap().0);
+    respond_on(accepted.expect("another request").unwrap().0, number, end, delay).await;
+}
+
+/// Reads the request to `/number` and its body up to `end`, and responds after `delay`.
+async fn respond_on(server: TcpStream, number: usize, end: &str, delay: Duration) {
+    let mut server = BufReader::new(server);
     assert!(head(&mut server).await.starts_with(&format!("POST /{number} ")));
     let mut body = Vec::new();
     while !body.ends_with(end.as_bytes()) {
@@ -261,4 +266,25 @@ async fn a_request_that_is_pipelined_in_a_later_write_arrives_too() {
     sleep(2 * REQUEST_ACCEPT_DELAY).await;
     server.write_all(b"HTTP/1.1 204 No Content\r\nconnection: close\r\n\r\n").await.unwrap();
     respond_late(&listener, 1, "", Duration::ZERO).await;
+}
+
+#[tokio::test]
+async fn a_request_that_is_pipelined_with_the_end_of_a_body_arrives_too() {
+    let (listener, addr) = application().await;
+    let pair = http_pair(addr).await;
+    let released = (SHORT_DELIVERY + DELIVERY_TIMEOUT) / 2;
+    for (framing, start, rest, end) in [
+        ("content-length: 3", "a", "bc", "abc"),
+        ("transfer-encoding: chunked", "1\r\na\r\n", "0\r\n\r\n", "\r\n\r\n"),
+        ("transfer-encoding: chunked", "1\r\na\r\n", "0\r\nsum: 1\r\n\r\n", "\r\n\r\n"),
+    ] {
+        let mut client = TcpStream::connect(pair.listen).await.unwrap();
+        client.write_all(post(0, framing, start).as_bytes()).await.unwrap();
+        let (server, _) = timeout(SOON, listener.accept()).await.unwrap().unwrap();
+        let rest = rest.to_owned() + &post(1, "content-length: 0", "");
+        client.write_all(rest.as_bytes()).await.unwrap();
+        drop(client);
+        respond_on(server, 0, end, released).await;
+        respond_late(&listener, 1, "", Duration::ZERO).await;
+    }
 }

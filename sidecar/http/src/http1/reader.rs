@@ -472,6 +472,11 @@ impl Http1Body {
                 (self.reader.take(), self.return_reader.take())
         {
             reader.mid_message = false;
+            if !reader.buffer.is_empty()
+                && let Some(pipelining) = &reader.socket.pipelining
+            {
+                pipelining.set();
+            }
             // The connection may be gone.
             let _ = return_reader.send(reader);
         }

@@ -18,7 +18,6 @@ use http::header::{CONNECTION, CONTENT_LENGTH, EXPECT, UPGRADE};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Body;
-use memchr::memmem;
 use std::pin::{Pin, pin};
 use std::time::Duration;
 use tokio::io::Interest;
@@ -28,8 +27,6 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 /// How long an application gets to read the last response of a connection that has failed.
 const LAST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The end of a chunked body without trailers.
-const LAST_CHUNK: &[u8] = b"0\r\n\r\n";
 
 /// The handler's link to the application that made a request.
 #[derive(Debug)]
@@ -38,8 +35,6 @@ pub struct Http1Requester {
     pub interim: InterimSender,
     /// The pending upgrade, if the request asks for one.
     pub upgrade: Option<PendingUpgrade>,
-    /// Whether the start of another request has already arrived.
-    pub is_pipelined: bool,
 }
 
 /// Connection state for the request being handled.
@@ -194,16 +189,8 @@ fn begin_exchange(
     let expects_continue = headers.contains_key(EXPECT) && framing != BodyFraming::Empty;
     let exchange =
         Http1Exchange { method, version, keep_alive, expects_continue, returned_reader, tunnel };
-    let is_pipelined = match framing {
-        BodyFraming::Empty => !reader.buffer.is_empty(),
-        BodyFraming::Length(length) => reader.buffer.len() as u64 > length,
-        // a body that only contains these bytes is merely released later if its client leaves
-        BodyFraming::Chunked => memmem::find(&reader.buffer, LAST_CHUNK)
-            .is_some_and(|start| start + LAST_CHUNK.len() < reader.buffer.len()),
-        BodyFraming::UntilClose => false,
-    };
     let request = message.map(|()| Http1Body::new(reader, framing, return_reader).boxed());
-    ((request, Http1Requester { interim, upgrade, is_pipelined }), exchange, interim_rx)
+    ((request, Http1Requester { interim, upgrade }), exchange, interim_rx)
 }
 
 /// Waits for the final response while writing interim ones; `None` if the application disconnected.

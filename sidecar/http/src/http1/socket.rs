@@ -9,6 +9,7 @@ use std::io::{self, IoSlice};
 use std::net::Shutdown;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker, ready};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::net::TcpStream;
@@ -20,11 +21,27 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send> Duplex for T {}
 /// Reads and writes in place of the TCP socket.
 pub(super) struct SocketLayer(Mutex<Box<dyn Duplex>>);
 
+/// Shows whether a client has sent a request before it had the previous response.
+#[derive(Clone, Debug, Default)]
+pub struct PipeliningFlag(Arc<AtomicBool>);
+
+impl PipeliningFlag {
+    /// Whether data has followed the end of a request. It is known once that body has been read.
+    pub fn is_set(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
 /// A connection. Its reader, writer and tunnel each have a clone.
 #[derive(Clone)]
 pub struct Http1Socket {
     pub(super) tcp: Arc<TcpStream>,
     pub(super) layer: Option<Arc<SocketLayer>>,
+    pub(super) pipelining: Option<PipeliningFlag>,
 }
 
 impl Http1Socket {
@@ -33,7 +50,14 @@ impl Http1Socket {
         tcp: Arc<TcpStream>,
         layer: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     ) -> Self {
-        Self { tcp, layer: Some(Arc::new(SocketLayer(Mutex::new(Box::new(layer))))) }
+        let layer = Arc::new(SocketLayer(Mutex::new(Box::new(layer))));
+        Self { tcp, layer: Some(layer), pipelining: None }
+    }
+
+    /// Sets `flag` when the client pipelines requests.
+    #[must_use]
+    pub fn with_pipelining_flag(self, flag: PipeliningFlag) -> Self {
+        Self { pipelining: Some(flag), ..self }
     }
 
     pub(super) fn poll_read(
@@ -90,7 +114,7 @@ impl SocketLayer {
 
 impl From<Arc<TcpStream>> for Http1Socket {
     fn from(tcp: Arc<TcpStream>) -> Self {
-        Self { tcp, layer: None }
+        Self { tcp, layer: None, pipelining: None }
     }
 }
 

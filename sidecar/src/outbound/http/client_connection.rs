@@ -6,7 +6,7 @@
 use crate::access_log::CallerExit;
 use crate::caller_exit::{RequestDelivery, wait_caller_gone};
 use crate::peer::{PeerTarget, StreamPeer};
-use causeway_http::{Http1Requester, PINNED_CONNECTION, RequestHead, binds_connection};
+use causeway_http::{PINNED_CONNECTION, PipeliningFlag, RequestHead, binds_connection};
 use causeway_runtime::memory::unread_bytes;
 use causeway_wire::data::{HalfClosed, PINNED_CONNECTIONS, StreamHeader, UnpinConnection};
 use parking_lot::Mutex;
@@ -22,6 +22,7 @@ struct ClientConnectionShared {
     state: Mutex<ClientConnectionState>,
     changed: Notify,
     exit: CallerExit,
+    pipelining: PipeliningFlag,
 }
 
 #[derive(Debug, Default)]
@@ -32,8 +33,6 @@ struct ClientConnectionState {
     /// Whether that peer is too old to be told.
     is_unsupported: bool,
     delivery: RequestDelivery,
-    /// Whether the client has sent requests without waiting for the responses.
-    is_pipelined: bool,
     /// When the open request began, if that was after the half-close.
     late_start: Option<Instant>,
     /// The value of [`PINNED_CONNECTION`]. It is random, so that no other client can name it.
@@ -75,12 +74,9 @@ impl Drop for ClientRequestGuard {
 }
 
 impl ClientConnection {
-    /// Returns a clone for the request of `requester`.
-    pub(super) fn for_request(&self, requester: &Http1Requester) -> Self {
-        if requester.is_pipelined {
-            self.0.state.lock().is_pipelined = true;
-        }
-        self.clone()
+    /// The flag for the client's socket. Later requests delay the release of the open one.
+    pub(super) fn pipelining_flag(&self) -> PipeliningFlag {
+        self.0.pipelining.clone()
     }
 
     /// Returns a guard that lives as long as the request.
@@ -187,7 +183,7 @@ impl ClientConnection {
             let since = state.late_start.map_or(left, |start| start.max(left));
             let open = state.delivery.release_at(since);
             let later = RequestDelivery::Pending.release_at(since);
-            if state.is_pipelined || unread_bytes(tcp) > 0 { open.max(later) } else { open }
+            if self.0.pipelining.is_set() || unread_bytes(tcp) > 0 { open.max(later) } else { open }
         };
         while timeout_at(release_at(), self.0.changed.notified()).await.is_ok() {}
     }

@@ -76,11 +76,11 @@ impl RequestProxy {
                     text: error.to_string(),
                 });
             }
-            let socket = Http1Socket::layered(Arc::clone(&client.tcp), io);
             let connection = ClientConnection::default();
+            let socket = Http1Socket::layered(Arc::clone(&client.tcp), io)
+                .with_pipelining_flag(connection.pipelining_flag());
             let served = serve_http1(socket, stop, |request, context| {
-                let connection = connection.for_request(&context);
-                handle(request, context.interim, Some(connection), context.upgrade)
+                handle(request, context.interim, Some(connection.clone()), context.upgrade)
             });
             connection.serve(&client.tcp, pin!(served)).await
         };
